@@ -58,6 +58,9 @@ func (p *InPlace) addConnString(ctx context.Context, plan *api.RestorePlan) erro
 	copies, err := p.Manager.Copier.Copies(ctx)
 	if i := slices.IndexFunc(copies, func(c backup.Copy) bool { return c.ID == plan.ID }); i >= 0 {
 		plan.ConnString = copies[i].ConnString
+		if warning := copies[i].Recovery.Warning; warning != plan.Recovery.Warning {
+			plan.Warnings = append(plan.Warnings, warning)
+		}
 	}
 	return err
 }

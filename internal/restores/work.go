@@ -39,6 +39,7 @@ func (s *Service) work(ctx context.Context, j *job, r record) {
 			r.State = api.CopyPlanned
 		default:
 			r.State = api.CopyReady
+			r.Recovery.Warning = restored.Recovery.Warning
 			r.Position = restored.Position
 			r.LastCommitAt = restored.LastCommitAt
 			r.ConnString = restored.ConnString

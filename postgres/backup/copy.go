@@ -55,7 +55,7 @@ type Recovery struct {
 	ArchiveEnd wal.LSN `json:"archive_end"`
 	// Warning is set if Backup has failed its restore test or has bad pages, and no sound backup reaches the target, if
 	// the target may lie in WAL that could not be archived, or if it is a time that an earlier restore has discarded. It is a
-	// sentence for the operator.
+	// sentence for the operator. In a [Copy], it also names the databases that an incomplete drop had left invalid.
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -94,8 +94,8 @@ type Copier interface {
 
 	// FreeSpace returns how many bytes a copy may occupy.
 	FreeSpace(ctx context.Context) (int64, error)
-	// CreateCopy restores a backup, and returns when the copy has reached the target and accepts connections. After an error,
-	// nothing is left. id consists of letters, digits and hyphens. progress may be nil.
+	// CreateCopy restores a backup, and returns when the copy has reached the target and its databases accept connections.
+	// After an error, nothing is left. id consists of letters, digits and hyphens. progress may be nil.
 	CreateCopy(ctx context.Context, id string, purpose Purpose, repo Repository, r Recovery, progress func(string)) (Copy, error)
 	// Copies returns the copies that exist, including those that an earlier process has completed.
 	Copies(ctx context.Context) ([]Copy, error)

@@ -80,7 +80,7 @@ func (p *replayer) query(ctx context.Context, database, sql, arg string) (string
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
 	conn, err := p.in.server.Load().connectWithUserPath(ctx, database)
-	if isMissingDatabase(err) {
+	if isMissingDatabase(err) || isClosedDatabase(err) {
 		return "", nil
 	}
 	if err != nil {

@@ -32,6 +32,10 @@ type replayer struct {
 
 	lastRecord, end wal.LSN // delimit the last accepted record
 	lastCommit      time.Time
+	// lastInvalidation is where the last accepted record that may have invalidated a database begins.
+	lastInvalidation wal.LSN
+	// lookedAheadTo is the end of the WAL that precedesExcludedCommit has read.
+	lookedAheadTo wal.LSN
 
 	// The accepted part of the current segment is copied into pg_wal on demand. partialEnd is where that copy ends.
 	partialPath string
@@ -55,7 +59,7 @@ func (p *replayer) next() (walrecord.Record, error) {
 	}
 }
 
-// replayToTarget accepts the WAL up to the target, and waits until the server has replayed it.
+// replayToTarget accepts the WAL up to the target, waits until the server has replayed it, and checks the databases.
 func (p *replayer) replayToTarget(ctx context.Context) error {
 	r := p.in.record.Recovery
 	for reached := false; !reached; {
@@ -69,7 +73,7 @@ func (p *replayer) replayToTarget(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if stopsBefore(r, record) {
+		if stopsBefore(r, record) || p.precedesExcludedCommit(record) {
 			break
 		}
 		if err := p.accept(ctx, record); err != nil {
@@ -83,6 +87,9 @@ func (p *replayer) replayToTarget(ctx context.Context) error {
 	if err := p.catchUp(ctx); err != nil {
 		return err
 	}
+	if err := p.checkDatabases(ctx); err != nil {
+		return err
+	}
 	return p.undoPatches()
 }
 
@@ -94,8 +101,12 @@ func (p *replayer) accept(ctx context.Context, record walrecord.Record) error {
 	if err := p.raiseLimits(ctx, record.Limits()); err != nil {
 		return err
 	}
-	if c, ok := record.Completion(p.in.record.Recovery.Backup.Major); ok && c.Committed {
+	major := p.in.record.Recovery.Backup.Major
+	if c, ok := record.Completion(major); ok && c.Committed {
 		p.lastCommit = c.Time
+	}
+	if record.MayInvalidateDatabase(major) {
+		p.lastInvalidation = record.Start
 	}
 	completesSegment := p.archive.segmentOf(record.End) > p.archive.nextRelease
 	p.lastRecord, p.end = record.Start, record.End

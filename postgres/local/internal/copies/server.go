@@ -204,16 +204,19 @@ func (s *server) connectWith(ctx context.Context, database string, settings map[
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// connectToAnyDatabase connects to the member's database, or to template1 if the copy has no such database.
+// connectToAnyDatabase connects to the member's database, or to template1 if that one is missing or invalid in the copy.
 func (s *server) connectToAnyDatabase(ctx context.Context) (*pgconn.PgConn, error) {
 	conn, err := s.connect(ctx, s.database)
-	if isMissingDatabase(err) {
+	if isMissingDatabase(err) || isClosedDatabase(err) {
 		return s.connect(ctx, "template1")
 	}
 	return conn, err
 }
 
 func isMissingDatabase(err error) bool { return sqlState(err) == "3D000" }
+
+// isClosedDatabase reports whether a login has failed because the database is invalid or does not allow connections.
+func isClosedDatabase(err error) bool { return sqlState(err) == "55000" }
 
 func sqlState(err error) string {
 	var pgErr *pgconn.PgError

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // stopsBefore reports whether a record is the first that the target excludes.
@@ -20,6 +21,37 @@ func stopsBefore(r backup.Recovery, record walrecord.Record) bool {
 		return c.XID == uint32(r.Target.XID) // The WAL has no epochs.
 	default:
 		return !r.Target.Time.IsZero() && c.Committed && c.Time.After(r.Target.Time)
+	}
+}
+
+// maxLookaheadSegments limits how far precedesExcludedCommit reads, because the segments stay in the spool directory meanwhile.
+const maxLookaheadSegments = 64
+
+// precedesExcludedCommit reports whether the replay must stop before a record although the target does not exclude it.
+//
+// A time or a transaction ID only selects a commit, and some commands take effect before theirs. DROP DATABASE invalidates the
+// database and removes its files first, so a replay up to its commit would lose the database. The replay therefore stops before
+// such a record, unless that would leave out a commit that the target includes. checkDatabases reports that case.
+func (p *replayer) precedesExcludedCommit(record walrecord.Record) bool {
+	r := p.in.record.Recovery
+	selectsCommit := r.Target.XID != 0 || !r.Target.Time.IsZero()
+	mayStopHere := record.Start >= max(r.Backup.Stop.LSN, p.lookedAheadTo)
+	if !selectsCommit || !mayStopHere || !record.TakesEffectBeforeCommit(r.Backup.Major) {
+		return false
+	}
+	limit := record.End + wal.LSN(maxLookaheadSegments*p.archive.segmentSize)
+	for ahead := p.archive.records.Clone(); ; {
+		next, err := ahead.Next()
+		if err != nil || next.Start > limit {
+			return false // The replay reports the error when it gets there.
+		}
+		if stopsBefore(r, next) {
+			return true
+		}
+		p.lookedAheadTo = next.End
+		if c, _ := next.Completion(r.Backup.Major); c.Committed || next.PreparesTransaction() {
+			return false
+		}
 	}
 }
 

@@ -71,6 +71,13 @@ func NewReader(from, limit wal.LSN, segmentSize uint64, locate func(segment wal.
 	return &Reader{segmentSize: size, limit: limit, locate: locate, next: from - from%size}
 }
 
+// Clone returns an independent Reader at the same position. The last record of r stays valid.
+func (r *Reader) Clone() *Reader {
+	clone := *r
+	clone.record = nil
+	return &clone
+}
+
 // Next returns the next record, which is valid until the following call. It returns io.EOF at the limit. The Reader must not
 // be used after an error.
 func (r *Reader) Next() (Record, error) {
@@ -164,9 +171,7 @@ func (r *Reader) readChunk(start wal.LSN) error {
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	if r.chunk == nil {
-		r.chunk = make([]byte, readSize)
-	}
+	r.chunk = make([]byte, readSize) // A clone may share the previous one.
 	r.chunkStart = start
 	if _, err = f.ReadAt(r.chunk, int64(start%r.segmentSize)); errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w at %v: the segment is truncated", ErrInvalid, start)

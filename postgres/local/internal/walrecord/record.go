@@ -17,17 +17,27 @@ const (
 
 	managerTransaction = 1
 	xactCommit         = 0x00
+	xactPrepare        = 0x10
 	xactAbort          = 0x20
 	xactCommitPrepared = 0x30
 	xactAbortPrepared  = 0x40
 	xactKindMask       = 0x70
 	xactHasInfo        = 0x80
 
+	managerDatabase = 4
+	databaseDrop    = 0x20
+	databaseDrop14  = 0x10 // before version 15
+
 	managerTablespace = 5
 	tablespaceCreate  = 0x00
 
 	managerStandby = 8
 	standbyLock    = 0x00
+
+	managerHeap = 10
+	heapInPlace = 0x70
+
+	managerSequence = 15
 )
 
 // The optional parts of a commit or abort record (XACT_XINFO_ in xact.h).
@@ -86,6 +96,12 @@ type fields []byte
 func (r Record) fields() fields { return r.content[min(r.dataOffset(), len(r.content)):] }
 
 func (f *fields) skip(n int) { *f = (*f)[min(n, len(*f)):] }
+
+func (f *fields) byte() byte {
+	var b [1]byte
+	f.skip(copy(b[:], *f))
+	return b[0]
+}
 
 func (f *fields) uint32() uint32 {
 	var b [4]byte
@@ -155,6 +171,11 @@ func (r Record) Completion(major int) (_ Completion, ok bool) {
 	f.skipArray(parts&hasInvalidations != 0, 16)
 	c.XID = f.uint32()
 	return c, true
+}
+
+// PreparesTransaction reports whether the record is that of PREPARE TRANSACTION.
+func (r Record) PreparesTransaction() bool {
+	return r.content[managerOffset] == managerTransaction && r.content[infoOffset]&xactKindMask == xactPrepare
 }
 
 // RestorePoint decodes a record of pg_create_restore_point.
