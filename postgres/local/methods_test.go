@@ -380,3 +380,68 @@ func TestClusterWithTablespaces(t *testing.T) {
 	c.streamsFrom(a)
 	require.Equal(t, place, c.sql("SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'ts'"))
 }
+
+// TestBootstrapDoesNotEndAtRepositoryError checks that a bootstrap has all archived rows or fails.
+func TestBootstrapDoesNotEndAtRepositoryError(t *testing.T) {
+	a, repo := archived(t)
+	dir := filepath.Dir(repo.conf)
+	a.archives()
+	// The second repository is valid, but lacks the later WAL.
+	require.NoError(t, exec.Command("cp", "-a", dir+"/repo", dir+"/repo2").Run())
+	a.sql("INSERT INTO public.t VALUES ('after')")
+	segment := a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+	a.archives()
+	a.sql("INSERT INTO public.t VALUES ('after')")
+	a.archives()
+
+	// The first request for the segment cannot read the directory that the file fault names.
+	program, err := exec.LookPath("pgbackrest")
+	require.NoError(t, err)
+	bin := t.TempDir()
+	require.NoError(t, os.WriteFile(bin+"/pgbackrest", fmt.Appendf(nil, `#!/bin/sh
+case "$*" in *archive-get*%s*) [ -f %[2]s/fault ] && read -r path <%[2]s/fault && rm %[2]s/fault && chmod 0 "$path" ;; esac
+%s "$@"
+status=$?
+[ -z "$path" ] || chmod 750 "$path"
+exit $status
+`, segment, bin, program), 0o700))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+
+	builtIn := func(*Config) postgres.Method { return postgres.Method{Name: "pgbackrest", Section: repo.section()} }
+	script := func(c *Config) postgres.Method {
+		command := "pgbackrest --config=" + repo.conf + " --stanza=demo --pg1-path=" + c.DataDir
+		return postgres.Method{Name: "mine", Section: map[string]any{"command": command + " --type=none restore", "no_params": true,
+			"recovery_conf": map[string]any{"restore_command": command + " archive-get %f %p"}}}
+	}
+	newMember := func(t *testing.T, method func(*Config) postgres.Method) *rig {
+		return newRig(t, "15", func(c *Config) { c.Scope, c.Bootstrap = "other", method(c) })
+	}
+	for name, c := range map[string]struct {
+		method     func(*Config) postgres.Method
+		unreadable string
+		hasSecond  bool
+	}{
+		"one repository":                 {builtIn, "/repo", false},
+		"one of two repositories":        {script, "/repo", true},
+		"one of two archive directories": {builtIn, "/repo/archive/demo/15-1/" + segment[:16], true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if c.hasSecond {
+				t.Setenv("PGBACKREST_REPO2_PATH", dir+"/repo2")
+			}
+			require.NoError(t, os.WriteFile(bin+"/fault", []byte(dir+c.unreadable+"\n"), 0o600))
+			b := newMember(t, c.method)
+			b.must(b.Initdb(t.Context(), nil))
+			require.NoFileExists(t, bin+"/fault")
+			b.start(postgres.RolePrimary, b.settings(), postgres.Upstream{})
+			require.Equal(t, "2", b.sql("SELECT count(*) FROM public.t WHERE what = 'after'"))
+		})
+	}
+	t.Run("missing segment", func(t *testing.T) {
+		files, _ := filepath.Glob(dir + "/repo/archive/demo/15-1/*/" + segment + "-*")
+		require.NoError(t, os.Remove(files[0]))
+		b := newMember(t, builtIn)
+		require.ErrorContains(t, b.Initdb(t.Context(), nil), "target_lsn")
+		require.Equal(t, postgres.DataEmpty, b.Observe(t.Context()).Data)
+	})
+}

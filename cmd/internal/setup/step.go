@@ -126,7 +126,7 @@ func RunStep(ctx context.Context, env Env, name string, in io.Reader, out io.Wri
 
 func openRepositoryAndRun(ctx context.Context, env Env, message stepMessage) (err error) {
 	r := stepEnv{Env: env, location: message.Location, dataDir: message.DataDir}
-	if r.tempDir, err = os.MkdirTemp("", "pgregent-setup"); err != nil {
+	if r.tempDir, err = createTempDir(r.dataDir); err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(r.tempDir) }()
@@ -136,4 +136,19 @@ func openRepositoryAndRun(ctx context.Context, env Env, message stepMessage) (er
 	}
 	defer func() { _ = r.repo.Close() }()
 	return message.Step.run(ctx, r)
+}
+
+// createTempDir creates a private directory for a step. TMPDIR may be missing, read-only or another user's, so it also tries
+// the ancestors of the data directory, of which the member's account usually owns one.
+func createTempDir(dataDir string) (dir string, err error) {
+	parents := []string{os.TempDir()}
+	for parent := filepath.Dir(dataDir); parent != filepath.Dir(parent); parent = filepath.Dir(parent) {
+		parents = append(parents, parent)
+	}
+	for _, parent := range append(parents, "/var/tmp", "/dev/shm") {
+		if dir, err = os.MkdirTemp(parent, "pgregent-setup"); err == nil {
+			return filepath.Abs(dir)
+		}
+	}
+	return "", fmt.Errorf("cannot create a temporary directory; make %s writable: %w", os.TempDir(), err)
 }

@@ -3,10 +3,11 @@ package pgbackrest
 import (
 	"context"
 	"regexp"
-	"strconv"
 	"strings"
+	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Backup implements backup.Repository.
@@ -27,40 +28,42 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 		args = append(args, options...)
 	}
 	var label string
-	reportProgress := newProgressParser(o.Progress)
-	_, err := r.execute(ctx, invocation{args: args, lowPriority: true, onLine: func(line string) {
+	reportProgress := backrest.NewProgressParser(o.Progress)
+	in := backrest.Invocation{Args: args, LowPriority: true, OnLine: func(line string) {
 		if rest, found := strings.CutPrefix(line, "P00   INFO: new backup label = "); found {
 			label = rest
 		}
 		reportProgress(line)
-	}})
+	}}
+	_, err := r.execute(ctx, in)
+	if zone := zoneForNextLabel(err, time.Now()); zone != "" {
+		in.Env = []string{"TZ=" + zone}
+		_, err = r.execute(ctx, in)
+	}
 	if err != nil {
 		return backup.Backup{}, err
 	}
 	return r.findBackup(ctx, label)
 }
 
-// progressPattern matches the size of a copied file and the progress so far, as in "(bundle 1/48, 8KB, 12.34%)".
-var progressPattern = regexp.MustCompile(`DETAIL: .*[( ]([0-9.]+)([KMGT]?)B, ([0-9.]+)%\)`)
+var labelTimePattern = regexp.MustCompile(`[0-9]{8}-[0-9]{6}`)
 
-// newProgressParser returns a function that takes the log lines of a backup or a restore. They have only rounded sizes and
-// percentages, so the numbers that progress receives are estimates.
-func newProgressParser(progress func(done, total int64)) func(line string) {
-	if progress == nil {
-		return func(string) {}
+// zoneForNextLabel returns a time zone in which a backup can succeed that has failed because of its label, or "".
+//
+// pgBackRest forms a label from the local time, and refuses one that does not follow the latest. That may have been formed
+// east of UTC, or by a clock that was fast. The zone is only as far ahead as is necessary, so the labels return to UTC.
+func zoneForNextLabel(err error, now time.Time) string {
+	if err == nil {
+		return ""
 	}
-	units := map[string]float64{"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-	var done float64
-	return func(line string) {
-		match := progressPattern.FindStringSubmatch(line)
-		if match == nil {
-			return
-		}
-		size, _ := strconv.ParseFloat(match[1], 64)
-		percent, _ := strconv.ParseFloat(match[3], 64)
-		done += size * units[match[2]]
-		if percent > 0 {
-			progress(int64(done), int64(done*(100/percent)))
-		}
+	_, latest, _ := strings.Cut(err.Error(), "is not later than latest backup label")
+	var ahead time.Duration
+	for _, text := range labelTimePattern.FindAllString(latest, 2) { // A dependent backup also has the time of its base.
+		at, _ := time.Parse("20060102-150405", text)
+		ahead = max(ahead, at.Sub(now)+2*time.Second, time.Second)
 	}
+	if ahead == 0 || ahead >= 24*time.Hour {
+		return ""
+	}
+	return "EAST-" + time.Time{}.Add(ahead).Format(time.TimeOnly) // POSIX counts offsets westwards.
 }

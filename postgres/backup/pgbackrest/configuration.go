@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/internal/shell"
 )
 
@@ -70,6 +71,7 @@ func (c configuration) write(dir string) error {
 	}
 	processes, _ := strconv.Atoi(c.location.general["process-max"])
 	return writePrivate(dir, scriptName, strings.NewReplacer(
+		"@ENVIRONMENT@", backrest.EnvironmentScript(false),
 		"@PROGRAM@", shell.Quote(c.program.path),
 		"@DIR@", shell.Quote(dir),
 		"@PUSHES@", strconv.Itoa(max(processes, 4)),

@@ -26,7 +26,8 @@
 // # Files
 //
 // The package writes its own configuration, with mode 0600. It ignores /etc/pgbackrest and the variables PGBACKREST_*, and
-// shares no lock, log or spool directory with other uses of pgBackRest. After [Tool.Install], this command runs pgBackRest by
+// shares no lock, log or spool directory with other uses of pgBackRest. pgBackRest runs in UTC and the C locale, and inherits only
+// the variables for finding programs, cloud credentials, TLS and proxies. After [Tool.Install], this command runs pgBackRest by
 // hand with the same options, in this case for a backup:
 //
 //	sh DIR/pgregent-pgbackrest.sh backup --type=full

@@ -29,7 +29,7 @@ func (r *repository) Expire(ctx context.Context, labels []string) error {
 	}
 	for _, label := range expired {
 		// Without retention options, the command removes no other backup and no WAL.
-		if _, err := r.execute(ctx, invocation{args: []string{"expire", stanzaOption, "--set=" + label}, lowPriority: true}); err != nil {
+		if _, err := r.execute(ctx, backrest.Invocation{Args: []string{"expire", stanzaOption, "--set=" + label}, LowPriority: true}); err != nil {
 			return err
 		}
 	}

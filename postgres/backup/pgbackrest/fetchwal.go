@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // FetchWAL implements backup.Repository.
@@ -19,7 +20,7 @@ func (r *repository) FetchWAL(ctx context.Context, systemID, name, path string) 
 	}
 	get := func(dataDir string) error {
 		_, err := r.request(ctx, "archive-get", stanzaOption, "--pg1-path="+dataDir, name, path)
-		if hasStatus(err, statusNotInArchive) {
+		if backrest.HasStatus(err, backrest.StatusNotInArchive) {
 			return fmt.Errorf("%s: %w", name, backup.ErrNotFound)
 		}
 		return err

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Current versions of pgBackRest lack the command repo-put. But archive-push stores any file whose name is not that of a WAL
@@ -39,7 +40,7 @@ func (r *repository) ReadFile(ctx context.Context, name string) ([]byte, error) 
 		return nil, err
 	}
 	data, err := r.request(ctx, "repo-get", "--raw", filesDir+name)
-	if hasStatus(err, statusFileMissing) {
+	if backrest.HasStatus(err, backrest.StatusFileMissing) {
 		return nil, fmt.Errorf("%s: %w", name, backup.ErrNotFound)
 	}
 	return data, err
@@ -68,7 +69,7 @@ func (r *repository) WriteFile(ctx context.Context, name string, data []byte) er
 		}
 		// A failed push would not tell a missing stanza from an unreachable repository.
 		_, err := r.request(ctx, "repo-get", "--raw", "archive/"+filesStanza+"/archive.info")
-		if !hasStatus(err, statusFileMissing) {
+		if !backrest.HasStatus(err, backrest.StatusFileMissing) {
 			if err != nil {
 				return err
 			}

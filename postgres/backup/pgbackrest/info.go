@@ -43,7 +43,7 @@ func (r *repository) readInfo(ctx context.Context, options ...string) (backrest.
 	case isGarbled:
 		return backrest.Stanza{}, backup.ErrWrongKey
 	}
-	err = fmt.Errorf("pgbackrest info: %s", summarize(status.Message, r.config.location.secrets))
+	err = fmt.Errorf("pgbackrest info: %s", backrest.Summarize(status.Message, r.config.location.secrets))
 	if strings.Contains(status.Message, "HTTP request failed with 403") {
 		err = fmt.Errorf("access is denied; check the credentials and their permissions: %w", err)
 	}

@@ -8,15 +8,12 @@
 #   bare ARGUMENT...          the same program without the configuration, for the preflight checks of an upgrade
 #   COMMAND [OPTION...]       any command of pgBackRest, such as info
 
+@ENVIRONMENT@
+
 program=@PROGRAM@
 dir=@DIR@
 max_pushes=@PUSHES@
 pushed=@REPOSITORY@.pushed
-
-# These variables would override the configuration file.
-for variable in $(env | sed -n 's/^\(PGBACKREST_[A-Za-z0-9_]*\)=.*/\1/p'); do
-	unset "$variable"
-done
 
 pgbackrest() {
 	$deadline "$program" --config="$dir/pgbackrest.conf" --stanza=pgregent "$@"

@@ -3,11 +3,16 @@ package pgbackrest
 import (
 	"context"
 	"fmt"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
 )
+
+// requestTimeout limits a command whose duration does not depend on the size of the database. pgBackRest's own timeouts do not
+// cover a mount that hangs.
+const requestTimeout = 10 * time.Minute
 
 // repository implements backup.Repository.
 type repository struct {
@@ -18,15 +23,15 @@ type repository struct {
 	savedControlFiles sync.Map // from a system identifier to the result of readSavedControlFile
 }
 
-// execute runs the command in.args[0] with the repository's configuration.
-func (r *repository) execute(ctx context.Context, in invocation) ([]byte, error) {
-	command := in.args[0]
-	in.path = r.config.program.path
-	in.args = append([]string{"--config=" + filepath.Join(r.dir, configName)}, in.args...)
-	in.env = connectionEnv(r.dir)
-	in.secrets = r.config.location.secrets
+// execute runs the command in.Args[0] with the repository's configuration.
+func (r *repository) execute(ctx context.Context, in backrest.Invocation) ([]byte, error) {
+	command := in.Args[0]
+	in.Path = r.config.program.path
+	in.Args = append([]string{"--config=" + filepath.Join(r.dir, configName)}, in.Args...)
+	in.Env = append(connectionEnv(r.dir), in.Env...)
+	in.Secrets = r.config.location.secrets
 	began := time.Now()
-	out, err := run(ctx, in)
+	out, err := backrest.Run(ctx, in)
 	r.tool.cfg.Log.DebugContext(ctx, "pgBackRest exited", "command", command, "duration", time.Since(began), "ok", err == nil)
 	if err != nil {
 		return nil, fmt.Errorf("pgbackrest %s: %w", command, err)
@@ -40,7 +45,7 @@ func (r *repository) request(ctx context.Context, args ...string) ([]byte, error
 	if r.config.location.general["io-timeout"] == "" {
 		args = append(args, "--io-timeout=15")
 	}
-	return r.execute(ctx, invocation{args: args, timeout: requestTimeout})
+	return r.execute(ctx, backrest.Invocation{Args: args, Timeout: requestTimeout})
 }
 
 const stanzaOption = "--stanza=" + stanza

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -431,6 +432,23 @@ func TestUnreadableRepository(t *testing.T) {
 			if status != 1 || time.Since(began) > 30*time.Second {
 				r.Errorf("%s exited with status %d after %v: %s", command, status, time.Since(began), out)
 			}
+		}
+	})
+}
+
+func TestBackupLabelsDoNotDependOnTheZone(t *testing.T) {
+	forEachVersion(t, func(t *testing.T, program string) {
+		t.Setenv("TZ", "WEST+8")
+		r := newRig(t, program, nil)
+		r.startCluster()
+		b := r.backup(true)
+		if at, err := time.Parse("20060102-150405F", b.Label); err != nil || at.Sub(b.StartedAt).Abs() > time.Minute {
+			t.Errorf("the label %s is not the start of the backup in UTC, %v", b.Label, b.StartedAt)
+		}
+		_, err := r.repo.execute(r.ctx, backrest.Invocation{Args: []string{"backup", stanzaOption, "--type=diff"}, Env: []string{"TZ=EAST-9"}})
+		r.must(err)
+		if b := r.backup(false); b.Label != r.catalog().Backups[2].Label {
+			t.Errorf("the backup %s does not follow the one from the east", b.Label)
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Restore implements backup.Repository.
@@ -24,8 +25,8 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 		// A restore deletes the spool directory, and takes a lock that would exclude other restores.
 		args := []string{"restore", stanzaOption, "--set=" + o.Label, "--pg1-path=" + o.DataDir, "--type=none",
 			"--spool-path=" + dir, "--lock-path=" + dir, "--log-level-console=detail"}
-		_, err := r.execute(ctx, invocation{args: append(args, tablespaces...), lowPriority: o.LowPriority,
-			onLine: newProgressParser(o.Progress)})
+		_, err := r.execute(ctx, backrest.Invocation{Args: append(args, tablespaces...), LowPriority: o.LowPriority,
+			OnLine: backrest.NewProgressParser(o.Progress)})
 		return err
 	})
 	if err != nil {

@@ -136,17 +136,3 @@ func TestInterruptedBackupLeavesNoProcessAndIsNotResumed(t *testing.T) {
 		}
 	})
 }
-
-func TestSummarizeOmitsTemporaryCredentials(t *testing.T) {
-	got := summarize(`ERROR: [039]: HTTP request failed with 400 (Bad Request):
-       *** Path/Query ***:
-       GET /bucket?WebIdentityToken=canary
-       *** Request Headers ***:
-       x-amz-security-token: canary
-       *** Response Content ***:
-       <Error><Code>ExpiredToken</Code><Token-0>canary</Token-0></Error>
-`, nil)
-	if want := "[039]: HTTP request failed with 400 (Bad Request): *** Path/Query ***: GET /bucket ExpiredToken"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}

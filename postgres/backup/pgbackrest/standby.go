@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // StandbyConfig configures backups that read their files from a standby, through pgBackRest's TLS server. Both members need the
@@ -93,8 +94,8 @@ func (t *Tool) ServeStandby(ctx context.Context, ready func(standby string)) err
 		}
 		ready(string(description))
 	})
-	_, err = run(ctx, invocation{path: p.path, args: []string{"--config=" + s.ConfigFile, "server"}, env: connectionEnv(dir),
-		lowPriority: true, onLine: func(string) {}})
+	_, err = backrest.Run(ctx, backrest.Invocation{Path: p.path, Args: []string{"--config=" + s.ConfigFile, "server"}, Env: connectionEnv(dir),
+		LowPriority: true, OnLine: func(string) {}})
 	return fmt.Errorf("pgbackrest server: %w", cmp.Or(err, errors.New("terminated by a signal")))
 }
 

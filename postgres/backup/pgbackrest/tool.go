@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Config holds what is local to a member.
@@ -106,7 +107,7 @@ func (t *Tool) Install(ctx context.Context, at backup.Location) (backup.Commands
 		Archive: scriptCommand(t.cfg.Dir, "push", t.cfg.DataDir) + ` "%p"`,
 		Restore: scriptCommand(t.cfg.Dir, "get", t.cfg.DataDir) + ` %f "%p"`,
 		Clone: backup.Method{Name: "pgbackrest",
-			Section: map[string]any{"stanza": stanza, "config": filepath.Join(t.cfg.Dir, configName)}},
+			Section: map[string]any{"stanza": stanza, "config": filepath.Join(t.cfg.Dir, configName), "managed": true}},
 	}, nil
 }
 
@@ -141,7 +142,7 @@ func (t *Tool) findProgram(ctx context.Context) (program, error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return program{}, err
 	}
-	out, err := run(ctx, invocation{path: path, args: []string{"version"}, timeout: requestTimeout})
+	out, err := backrest.Run(ctx, backrest.Invocation{Path: path, Args: []string{"version"}, Timeout: requestTimeout})
 	if err != nil {
 		return program{}, fmt.Errorf("%s version: %w", path, err)
 	}

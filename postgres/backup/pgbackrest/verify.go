@@ -23,10 +23,10 @@ func (r *repository) Verify(ctx context.Context) ([]backup.Damage, error) {
 	v := verification{info: info, statuses: map[string]string{}, details: map[string]string{}}
 	// By default, a worker waits 15 seconds before it reads a damaged file for the third time.
 	args := []string{"verify", stanzaOption, "--output=text", "--verbose", "--log-level-console=info", "--job-retry-interval=1"}
-	_, err = r.execute(ctx, invocation{args: args, lowPriority: true, onLine: func(line string) {
+	_, err = r.execute(ctx, backrest.Invocation{Args: args, LowPriority: true, OnLine: func(line string) {
 		v.parse(line, r.config.location.secrets)
 	}})
-	if hasStatus(err, statusFormatError, statusCryptoError) {
+	if backrest.HasStatus(err, backrest.StatusFormatError, backrest.StatusCryptoError) {
 		if damage := r.verifyFirstSegments(ctx, info); len(damage) > 0 {
 			return damage, nil
 		}
@@ -75,9 +75,9 @@ func (v *verification) parse(line string, secrets []string) {
 	}
 	problem, dir, file := m[1], m[2], m[3]
 	if problem == "invalid result" {
-		problem = summarize(m[5], secrets)
+		problem = backrest.Summarize(m[5], secrets)
 		// Any other error, such as a timeout, says nothing about the file.
-		if status, _ := strconv.Atoi(m[4]); status != statusFormatError && status != statusCryptoError {
+		if status, _ := strconv.Atoi(m[4]); status != backrest.StatusFormatError && status != backrest.StatusCryptoError {
 			v.err = fmt.Errorf("pgbackrest verify: cannot read %s/%s: %s", dir, file, problem)
 		}
 	}

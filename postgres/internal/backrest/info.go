@@ -1,5 +1,3 @@
-// Package backrest parses the output of pgBackRest's command info, for the repositories that pgregent manages and for those
-// that a user has set up.
 package backrest
 
 import (
@@ -21,8 +19,12 @@ type Stanza struct {
 	// a system identifier.
 	Databases []Database `json:"db"`
 	Backups   []Backup   `json:"backup"` // oldest first
-	Status    Status
-	Repos     []struct{ Status Status } `json:"repo"`
+	Archives  []struct {
+		Database DatabaseKey
+		Max      string
+	} `json:"archive"`
+	Status Status
+	Repos  []struct{ Status Status } `json:"repo"`
 }
 
 // Status says whether a stanza could be read. The command exits with status 0 whatever it fails to read.
@@ -93,11 +95,23 @@ func ParseInfo(out []byte) (Stanza, error) {
 func (s Stanza) CurrentDatabase() Database { return s.Databases[len(s.Databases)-1] }
 
 // DatabaseOf returns the database of a backup, or the zero value.
-func (s Stanza) DatabaseOf(b Backup) Database {
-	if i := slices.IndexFunc(s.Databases, func(d Database) bool { return d.DatabaseKey == b.Database }); i >= 0 {
+func (s Stanza) DatabaseOf(b Backup) Database { return s.database(b.Database) }
+
+func (s Stanza) database(key DatabaseKey) Database {
+	if i := slices.IndexFunc(s.Databases, func(d Database) bool { return d.DatabaseKey == key }); i >= 0 {
 		return s.Databases[i]
 	}
 	return Database{}
+}
+
+// lastSegment returns the name of the last WAL segment of a backup's cluster in any repository, or "".
+func (s Stanza) lastSegment(b Backup) (name string) {
+	for _, a := range s.Archives {
+		if s.database(a.Database).SystemID == s.DatabaseOf(b).SystemID {
+			name = max(name, a.Max)
+		}
+	}
+	return name
 }
 
 // Describe converts one of s.Backups.

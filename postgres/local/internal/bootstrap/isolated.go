@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -70,6 +71,9 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	if ctx.Err() != nil {
 		return time.Time{}, fmt.Errorf("recover the backup: %w", err)
 	}
+	if cause := backrest.FindArchiveError(out.Stderr); cause != "" {
+		return time.Time{}, fmt.Errorf("cannot read the WAL archive: %s; repair the repository, or select a working one with repo", cause)
+	}
 	now, readErr := datadir.ReadControl(b.dir.Path)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
 		return time.Time{}, fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.Stderr))
@@ -86,7 +90,7 @@ func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 		return !pgconf.IsRecoveryParameter(name) || value == "" || slices.Contains(without, name)
 	})
 	// PostgreSQL requires a restore_command. Reaching the target must end the recovery, whatever was configured.
-	out["restore_command"] = cmp.Or(out["restore_command"], "false")
+	out["restore_command"] = backrest.StrictRestoreCommand(cmp.Or(out["restore_command"], "false"))
 	out["recovery_target_action"] = "promote"
 	return out
 }

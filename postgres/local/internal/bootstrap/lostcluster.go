@@ -92,7 +92,7 @@ func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ow
 	hasTarget := len(parameters) > 0
 	parameters["recovery_target_timeline"] = fmt.Sprint(uint32(history.Tip))
 	parameters["restore_command"] = restrictToHistory(l.RestoreCommand, history, c.Redo, c.SegmentSize)
-	if result.LastCommitAt, err = b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, parameters); err != nil {
+	if result.LastCommitAt, err = b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, clone.Recovery{Parameters: parameters}); err != nil {
 		return result, err
 	}
 	if err := timelines.LabelNextPromotion(b.dir, history.Tip, ""); err != nil {

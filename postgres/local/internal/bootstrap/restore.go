@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // markerFromBackup is the text of datadir.InitdbMarker while a cluster is bootstrapped from a backup directly in the
@@ -85,11 +86,11 @@ func (b *Bootstrapper) clearFailedRestore(ctx context.Context, m postgres.Method
 // restoreAndRecover restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
 func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method, ownConfig bool,
 	progress func(postgres.Progress)) (clone.ExternalDirs, error) {
-	var recovery map[string]string
+	var recovery clone.Recovery
 	var external clone.ExternalDirs
 	var err error
 	if m.Command() != "" {
-		recovery, err = b.restoreWithScript(ctx, m)
+		recovery.Parameters, err = b.restoreWithScript(ctx, m)
 	} else {
 		recovery, external, err = b.cloner.RestoreWithBackRest(ctx, m, progress)
 	}
@@ -102,7 +103,7 @@ func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method,
 // recoverBackupAsNewCluster turns the backup in the data directory into a new cluster. lastCommitAt is zero if it replayed
 // no transaction.
 func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres.Method, ownConfig bool,
-	recovery map[string]string) (lastCommitAt time.Time, err error) {
+	recovery clone.Recovery) (lastCommitAt time.Time, err error) {
 	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
@@ -124,7 +125,10 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	if _, err := atomicfile.WriteIfChanged(auto, nil, b.dir.FileMode()); err != nil {
 		return time.Time{}, err
 	}
-	if lastCommitAt, err = b.recoverInIsolatedServer(ctx, c, recovery); err != nil {
+	if lastCommitAt, err = b.recoverInIsolatedServer(ctx, c, recovery.Parameters); err != nil {
+		return time.Time{}, err
+	}
+	if err := b.checkReachedSegment(recovery.LastSegment); err != nil {
 		return time.Time{}, err
 	}
 	if other {
@@ -155,6 +159,25 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 		return lastCommitAt, nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
 	}
 	return lastCommitAt, fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
+}
+
+// checkReachedSegment returns an error if the recovery has ended before the named segment. PostgreSQL takes a missing or damaged
+// segment for the end of the archive. The last record may continue in a segment that was never archived, so the recovery need
+// only get into the last one.
+func (b *Bootstrapper) checkReachedSegment(name string) error {
+	if name == "" {
+		return nil
+	}
+	c, err := datadir.ReadFullControl(b.dir.Path)
+	if err != nil {
+		return err
+	}
+	_, start, err := wal.ParseSegmentName(name, c.SegmentSize)
+	if end := c.TimelineHistory.BranchPoint(c.TimelineHistory.Tip).LSN; err == nil && end < start {
+		return fmt.Errorf("the recovery ended at %v, but the archive continues to segment %s, so a segment is missing or damaged; "+
+			"to accept the loss of the later commits, set target_time or target_lsn to an earlier point", end, name)
+	}
+	return err
 }
 
 // unmarkGeneratedHBAAndIdent removes the "generated" header from the backup's pg_hba.conf and pg_ident.conf, so that they

@@ -7,18 +7,22 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
+func (cl *Cloner) parseBackRestMethod(m postgres.Method) (backrest.Method, error) {
+	return backrest.ParseMethod(m, func(ctx context.Context, terminate context.CancelCauseFunc, group int) {
+		programs.CancelWhenStalled(ctx, terminate, group, "", cl.cfg.CopyStallTimeout)
+	})
+}
+
 // checkSpaceForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
 // report how much of the size is theirs.
-func (cl *Cloner) checkSpaceForBackup(b pgbackrest.Backup) error {
+func (cl *Cloner) checkSpaceForBackup(b backrest.Selection) error {
 	if len(b.Tablespaces) > 0 {
 		return nil
 	}
@@ -29,7 +33,7 @@ func (cl *Cloner) checkSpaceForBackup(b pgbackrest.Backup) error {
 // lacks.
 func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
 	progress func(postgres.Progress)) (ExternalDirs, error) {
-	b, err := pgbackrest.ParseMethod(m)
+	b, err := cl.parseBackRestMethod(m)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +41,7 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 	if from.Host != "" {
 		source, _ = cl.remote.Identify(ctx, from) // prepareAsReplica deals with a source that is unreachable.
 	}
-	last, err := b.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, source)
+	last, err := b.SelectBackup(ctx, source)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +61,7 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 		err = external.RemoveStaging()
 	}
 	if err == nil {
-		err = cl.restoreBackup(ctx, b, last, dir, external, progress, "--type=none")
+		err = restoreBackup(ctx, b, last, dir, external, progress)
 	}
 	if err == nil {
 		err = external.moveWALToExternalDir(dir)
@@ -69,45 +73,34 @@ func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from
 }
 
 // tablespacesOf returns the target directories of a backup's tablespaces.
-func (cl *Cloner) tablespacesOf(b pgbackrest.Method, last pgbackrest.Backup) (spaces []externalDir) {
-	all := programs.OptionValue(b.Options, "tablespace-map-all")
+func (cl *Cloner) tablespacesOf(b backrest.Method, last backrest.Selection) (spaces []externalDir) {
+	all := b.Option("tablespace-map-all")
 	for _, t := range last.Tablespaces {
 		at := filepath.Clean(t.Destination)
 		at = cmp.Or(cl.mappedTablespaceLocation(at), at)
 		if all != "" {
 			at = filepath.Join(all, t.Name)
 		}
-		at = filepath.Clean(cmp.Or(programs.OptionValue(b.Options, "tablespace-map="+t.Name), at))
+		at = filepath.Clean(cmp.Or(b.Option("tablespace-map="+t.Name), at))
 		spaces = append(spaces, externalDir{path: at, basebackupOption: "--tablespace-map=" + t.Name + "="})
 	}
 	return spaces
 }
 
-// restoreBackup runs pgbackrest restore, which verifies the checksum of each file.
-func (cl *Cloner) restoreBackup(ctx context.Context, b pgbackrest.Method, last pgbackrest.Backup, dir string, external ExternalDirs,
-	progress func(postgres.Progress), more ...string) error {
-	more = append(more, "--pg1-path="+dir, "--log-level-console=off", "--log-level-stderr=detail")
+// restoreBackup restores a backup into dir, and its tablespaces into their staging directories.
+func restoreBackup(ctx context.Context, b backrest.Method, last backrest.Selection, dir string, external ExternalDirs,
+	progress func(postgres.Progress)) error {
+	var options []string
 	for _, d := range external {
 		if d.basebackupOption != "" {
-			more = append(more, d.basebackupOption+d.stagingPath)
+			options = append(options, d.basebackupOption+d.stagingPath)
 		}
 	}
-	if programs.OptionValue(b.Options, "set") == "" && last.Label != "" {
-		more = append(more, "--set="+last.Label)
-		if b.Repo == "" {
-			more = append(more, "--repo="+strconv.Itoa(last.Repo))
-		}
-	}
-	restored := regexp.MustCompile(`restore file .*, ([0-9.]+)%\)`)
-	lines := func(line string) {
-		if found := restored.FindStringSubmatch(line); found != nil {
-			percent, _ := strconv.ParseFloat(found[1], 64)
-			progress(postgres.Progress{DoneBytes: uint64(percent / 100 * float64(last.Size)),
-				TotalBytes: uint64(last.Size)})
-		}
-	}
-	_, err := cl.programs.Run(ctx, programs.Invocation{Program: "pgbackrest", Args: b.Args("restore", more...), IsUserProgram: true, OnStderrLine: lines,
-		StallTimeout: cl.cfg.CopyStallTimeout})
+	err := b.Restore(ctx, last, dir, func(done, total int64) {
+		// The size in the catalog is exact, unlike the total.
+		share := float64(done) / float64(max(total, 1))
+		progress(postgres.Progress{DoneBytes: uint64(share * float64(last.Size)), TotalBytes: uint64(last.Size)})
+	}, options...)
 	return addDiskFullAdvice(err, dir)
 }
 
@@ -126,16 +119,16 @@ func (o ExternalDirs) moveWALToExternalDir(dir string) error {
 
 // restorePlan is a backup that fits into the data directory and its external directories.
 type restorePlan struct {
-	method   pgbackrest.Method
-	backup   pgbackrest.Backup
+	method   backrest.Method
+	backup   backrest.Selection
 	external ExternalDirs
 }
 
 func (cl *Cloner) planRestore(ctx context.Context, m postgres.Method) (p restorePlan, err error) {
-	if p.method, err = pgbackrest.ParseMethod(m); err != nil {
+	if p.method, err = cl.parseBackRestMethod(m); err != nil {
 		return p, err
 	}
-	if p.backup, err = p.method.SelectBackup(ctx, cl.programs, cl.cfg.CopyStallTimeout, postgres.TimelineInfo{}); err != nil {
+	if p.backup, err = p.method.SelectBackup(ctx, postgres.TimelineInfo{}); err != nil {
 		return p, err
 	}
 	if err := cl.checkSpaceForBackup(p.backup); err != nil {
@@ -151,18 +144,29 @@ func (cl *Cloner) CheckRestoreWithBackRest(ctx context.Context, m postgres.Metho
 	return err
 }
 
-// RestoreWithBackRest restores a pgBackRest backup into the data directory and returns its recovery parameters.
-func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method,
-	progress func(postgres.Progress)) (map[string]string, ExternalDirs, error) {
+// Recovery says how to recover a restored backup.
+type Recovery struct {
+	// Parameters are the recovery parameters. If they are nil, only the WAL in the backup is replayed. Otherwise a new timeline
+	// begins.
+	Parameters map[string]string
+	// LastSegment is the name of a WAL segment that the recovery must reach, or "".
+	LastSegment string
+}
+
+// RestoreWithBackRest restores a pgBackRest backup into the data directory.
+func (cl *Cloner) RestoreWithBackRest(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) (Recovery, ExternalDirs, error) {
 	p, err := cl.planRestore(ctx, m)
 	if err == nil {
 		err = errors.Join(p.external.RemoveStaging(), os.MkdirAll(cl.dir.Path, 0o700))
 	}
 	if err != nil {
-		return nil, nil, err
+		return Recovery{}, nil, err
 	}
-	b := p.method
+	r := Recovery{Parameters: p.method.Recovery}
+	if !p.method.HasTarget() {
+		r.LastSegment = p.backup.LastSegment
+	}
+	r.Parameters["restore_command"] = p.method.BootstrapRestoreCommand(cl.dir.Path)
 	p.backup.Label = "" // pgBackRest selects the backup by the recovery target
-	b.Recovery["restore_command"] = b.RestoreCommand(cl.dir.Path)
-	return b.Recovery, p.external, cl.restoreBackup(ctx, b, p.backup, cl.dir.Path, p.external, progress, b.RecoveryTargetOptions()...)
+	return r, p.external, restoreBackup(ctx, p.method, p.backup, cl.dir.Path, p.external, progress)
 }

@@ -10,8 +10,8 @@ import (
 	"strconv"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -64,7 +64,7 @@ func (cl *Cloner) checkMethod(ctx context.Context, m postgres.Method, from postg
 	}
 	switch m.Name {
 	case "pgbackrest":
-		_, err := pgbackrest.ParseMethod(m)
+		_, err := backrest.ParseMethod(m, nil)
 		return err
 	case "basebackup":
 	default:

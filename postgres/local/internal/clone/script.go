@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/callbacks/exec"
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgbackrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
@@ -100,7 +100,7 @@ func ValidateMethod(m postgres.Method) error {
 			return errors.New("command is empty or has an unterminated quote")
 		}
 	} else if m.Name == "pgbackrest" {
-		_, err := pgbackrest.ParseMethod(m)
+		_, err := backrest.ParseMethod(m, nil)
 		return err
 	}
 	return nil

@@ -123,7 +123,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 		if t.OnStart != nil {
 			t.OnStart(cmd.Process.Pid)
 		}
-		go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout)
+		go CancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout)
 	})
 	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)

@@ -10,10 +10,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
-// cancelWhenStalled calls end if a process group makes almost no progress for timeout. A copy has no predictable
+// CancelWhenStalled calls end if a process group makes almost no progress for timeout. A copy has no predictable
 // duration, but it always transfers data. If dir is set, its growth counts as progress too, because the program may be
 // waiting for a backup server that writes there.
-func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, timeout time.Duration) {
+func CancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, timeout time.Duration) {
 	if timeout <= 0 {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -117,7 +118,7 @@ func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand s
 	if command == nil {
 		return nil
 	}
-	_, err := u.programs.Run(ctx, programs.Invocation{Program: command[0], Dir: u.dir.Path, Args: append(command[1:],
+	_, err := backrest.Run(ctx, backrest.Invocation{Path: command[0], Args: append(command[1:],
 		"--no-config", "--no-online", "--log-level-file=off", "--log-level-stderr=error", "--stanza=check",
 		"--pg1-path="+l.newDir(), "--repo1-path="+filepath.Join(l.work, "repo"),
 		"--lock-path="+filepath.Join(l.work, "lock"), "stanza-create",

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -36,8 +37,10 @@ func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []st
 		return nil, errors.New("the server is a standby, but only the primary can finish an upgrade")
 	}
 	if args := stanzaUpgradeArgs(server.Archive); args != nil {
-		_, err := u.programs.Run(ctx, programs.Invocation{Program: args[0], Args: args[1:], Dir: u.dir.Path, IsUserProgram: true,
-			StallTimeout: u.programs.RemoteStallTimeout})
+		_, err := backrest.Run(ctx, backrest.Invocation{Path: args[0], Args: args[1:], IsUserManaged: true,
+			Monitor: func(ctx context.Context, terminate context.CancelCauseFunc, group int) {
+				programs.CancelWhenStalled(ctx, terminate, group, "", u.programs.RemoteStallTimeout)
+			}})
 		if err != nil {
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}

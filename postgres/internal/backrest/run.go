@@ -1,4 +1,4 @@
-package pgbackrest
+package backrest
 
 import (
 	"bytes"
@@ -17,32 +17,33 @@ import (
 	"github.com/pgregent/pgregent/internal/redact"
 )
 
-const (
-	// requestTimeout limits a command whose duration does not depend on the size of the database. pgBackRest's own timeouts do
-	// not cover a mount that hangs.
-	requestTimeout = 10 * time.Minute
-	// exitTimeout limits the wait for killed processes, which such a mount can delay.
-	exitTimeout = 5 * time.Second
-)
+// exitTimeout limits the wait for killed processes, which a mount that hangs can delay.
+const exitTimeout = 5 * time.Second
 
 // Exit statuses of pgBackRest.
 const (
-	statusNotInArchive = 1
-	statusFormatError  = 29
-	statusFileMissing  = 55
-	statusCryptoError  = 95
+	StatusNotInArchive = 1
+	StatusFormatError  = 29
+	StatusFileMissing  = 55
+	StatusCryptoError  = 95
 )
 
-// invocation describes one run of pgBackRest.
-type invocation struct {
-	path        string
-	args        []string // visible to other users, so without secrets
-	env         []string
-	timeout     time.Duration // 0: none
-	lowPriority bool
-	onLine      func(string) // if not nil, it receives the standard output, which run then does not return
-	secrets     []string     // removed from the error
+// Invocation describes one run of pgBackRest.
+type Invocation struct {
+	Path string
+	Args []string // visible to other users, so without secrets
+	Env  []string // added to the fixed environment
+	// IsUserManaged says that the configuration is the user's, who may keep parts of it in the environment.
+	IsUserManaged bool
+	Timeout       time.Duration // 0: none
+	LowPriority   bool
+	Monitor       Monitor      // may be nil
+	OnLine        func(string) // if not nil, it receives the standard output, which Run then does not return
+	Secrets       []string     // removed from the error
 }
+
+// A Monitor watches the process group of a run until ctx is done, and may terminate it.
+type Monitor func(ctx context.Context, terminate context.CancelCauseFunc, group int)
 
 // commandError is the failure of a command that ran to its end.
 type commandError struct {
@@ -52,23 +53,26 @@ type commandError struct {
 
 func (e *commandError) Error() string { return e.message }
 
-func hasStatus(err error, statuses ...int) bool {
+// HasStatus reports whether err says that pgBackRest has exited with one of the statuses.
+func HasStatus(err error, statuses ...int) bool {
 	failure, ok := errors.AsType[*commandError](err)
 	return ok && slices.Contains(statuses, failure.status)
 }
 
-// run runs pgBackRest and returns its standard output. The workers of pgBackRest outlive their parent, keep its lock and go on
-// writing to the repository, so they get a process group that is killed when run returns or this process dies.
-func run(ctx context.Context, in invocation) ([]byte, error) {
-	if in.timeout > 0 {
+// Run runs pgBackRest and returns its standard output. The workers of pgBackRest outlive their parent, keep its lock and go on
+// writing to the repository, so they get a process group that is killed when Run returns or this process dies.
+func Run(ctx context.Context, in Invocation) ([]byte, error) {
+	if in.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, in.timeout, fmt.Errorf("no result within %v", in.timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, in.Timeout, fmt.Errorf("no result within %v", in.Timeout))
 		defer cancel()
 	}
+	ctx, terminate := context.WithCancelCause(ctx)
+	defer terminate(nil)
 	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, in.path, in.args...)
+	cmd := exec.CommandContext(ctx, in.Path, in.Args...)
 	cmd.Dir = "/"
-	cmd.Env = append(filterEnv(os.Environ()), in.env...)
+	cmd.Env = append(environment(os.Environ(), in.IsUserManaged), in.Env...)
 	cmd.Stdout = &stdout
 	cmd.Stderr = &lineWriter{onLine: func(line string) {
 		// Only the last error matters, and a backup can print a warning for every file.
@@ -82,8 +86,8 @@ func run(ctx context.Context, in invocation) ([]byte, error) {
 			stderr.WriteString(line + "\n")
 		}
 	}}
-	if in.onLine != nil {
-		cmd.Stdout = &lineWriter{onLine: in.onLine}
+	if in.OnLine != nil {
+		cmd.Stdout = &lineWriter{onLine: in.OnLine}
 	}
 	// In a session of its own, it does not share the agent's raised priority under autogroup scheduling.
 	cmd.SysProcAttr = osproc.Attr{NewSession: true}.SysProcAttr()
@@ -91,20 +95,23 @@ func run(ctx context.Context, in invocation) ([]byte, error) {
 	cmd.WaitDelay = time.Second
 
 	err := runWithWatchdog(cmd, func(pid int) {
-		if in.lowPriority {
+		if in.LowPriority {
 			osproc.LowerPriority(pid)
 		} else {
 			osproc.ResetPriority(pid)
 		}
+		if in.Monitor != nil {
+			go in.Monitor(ctx, terminate, pid)
+		}
 	})
-	if err == nil {
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // A shared SSH connection can keep the output open.
 		return stdout.Bytes(), nil
 	}
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		message := summarize(stderr.String(), in.secrets)
+		message := Summarize(stderr.String(), in.Secrets)
 		if !strings.HasPrefix(stderr.String(), "ERROR") {
 			message = strings.TrimSuffix(exit.Error()+": "+message, ": ")
 		}
@@ -144,20 +151,10 @@ func runWithWatchdog(cmd *exec.Cmd, started func(pid int)) error {
 	return err
 }
 
-// filterEnv removes the settings of pgBackRest, libpq and the agent. It keeps those of cloud providers and OpenSSL.
-func filterEnv(environ []string) []string {
-	env := slices.DeleteFunc(environ, func(kv string) bool {
-		return slices.ContainsFunc([]string{"PG", "PATRONI_", "NOTIFY_SOCKET=", "LC_ALL="}, func(prefix string) bool {
-			return strings.HasPrefix(kv, prefix)
-		})
-	})
-	return append(env, "LC_ALL=C")
-}
-
 // noisePattern matches the parts of an error that do not help an operator of pgregent: HTTP headers, retries, and hints about
-// settings that pgregent manages.
+// stanzas, archiving and pgBackRest's options, which pgregent manages.
 var noisePattern = regexp.MustCompile(`(?s)\*\*\* (Request|Response) Headers \*\*\*:[^*]*(\*[^*][^*]*)*|` +
-	`(?m:^\s*(HINT: |\[\w+Error\] on ).*?$)`)
+	`(?m:^\s*(HINT: [^\n]*(stanza|archive[-_.]|backup\.info|option|--)|\[\w+Error\] on ).*?$)`)
 
 // The body of an HTTP error can echo the request, and a query string can hold a token. Either may have temporary credentials
 // that pgBackRest has obtained itself, so only the storage's error code is kept.
@@ -166,8 +163,8 @@ var (
 	queryStringPattern  = regexp.MustCompile(`(\*\*\* Path/Query \*\*\*:[^?*]*)\?\S*`)
 )
 
-// summarize turns a message of pgBackRest into one line without secrets.
-func summarize(message string, secrets []string) string {
+// Summarize turns a message of pgBackRest into one line without secrets.
+func Summarize(message string, secrets []string) string {
 	const maxLength = 600
 	for _, secret := range secrets {
 		message = strings.ReplaceAll(message, secret, redact.Placeholder)

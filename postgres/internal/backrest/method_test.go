@@ -1,4 +1,4 @@
-package pgbackrest
+package backrest
 
 import (
 	"testing"
@@ -6,12 +6,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 func TestAbandonedBackups(t *testing.T) {
-	stanza, err := backrest.ParseInfo([]byte(`[{"db": [{"id": 1, "repo-key": 1, "system-id": 7000000000000000001}], "backup": [
+	stanza, err := ParseInfo([]byte(`[{"db": [{"id": 1, "repo-key": 1, "system-id": 7000000000000000001}], "backup": [
 		{"label": "old", "database": {"id": 1, "repo-key": 1}, "archive": {"stop": "000000010000000000000002"}},
 		{"label": "before", "database": {"id": 1, "repo-key": 1}, "archive": {"stop": "000000010000000000000002"}, "lsn": {"stop": "0/2000100"}},
 		{"label": "across", "database": {"id": 1, "repo-key": 1}, "archive": {"stop": "000000010000000000000005"}, "lsn": {"stop": "0/5000100"}},
