@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -444,4 +445,34 @@ exit $status
 		require.ErrorContains(t, b.Initdb(t.Context(), nil), "target_lsn")
 		require.Equal(t, postgres.DataEmpty, b.Observe(t.Context()).Data)
 	})
+}
+
+// TestDocumentedDeltaRestore runs the pgBackRest commands of "Point-in-time recovery" for a tablespace that is newer than the backup.
+func TestDocumentedDeltaRestore(t *testing.T) {
+	a, repo := archived(t)
+	a.sql("CREATE TABLESPACE old LOCATION '" + t.TempDir() + "'")
+	a.sql("CREATE TABLE public.o TABLESPACE old AS SELECT 1 AS n")
+	repo.run("backup")
+	// pgBackRest selects a backup that has ended in an earlier second than the target.
+	a.sql("SELECT pg_sleep(1)")
+	a.sql("CREATE TABLESPACE new LOCATION '" + t.TempDir() + "'")
+	a.sql("CREATE TABLE public.n TABLESPACE new AS SELECT generate_series(1, 100) AS n")
+	target := a.sql("SELECT now()")
+	a.sql("CREATE TABLE public.first_commit_after_the_target ()")
+	a.sql("INSERT INTO public.n SELECT generate_series(1, 5000)")
+	a.sql("VACUUM FREEZE public.n")
+	a.archives()
+	a.proc.Stop(syscall.SIGINT)
+
+	page, err := os.ReadFile("../../docs/tasks/restore.md")
+	require.NoError(t, err)
+	steps := regexp.MustCompile(`(?m)(^ +\$ .*\n)*^ +\$ pgbackrest .*--delta.*$`).FindString(string(page))
+	steps = regexp.MustCompile(`--target="[^"]*"`).ReplaceAllString(steps, `--target="`+target+`"`)
+	steps = strings.NewReplacer(" $ ", "", "/srv/pg/data", a.cfg.DataDir, "pgbackrest ", "pgbackrest --config="+repo.conf+" ").Replace(steps)
+	out, err := exec.Command("sh", "-ec", steps).CombinedOutput()
+	require.NoError(t, err, "%s\n%s", steps, out)
+
+	a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{})
+	a.eventually("the recovery has reached its target", func() bool { return a.sql("SELECT pg_is_wal_replay_paused()") == "t" })
+	require.Equal(t, "100", a.sql("SELECT count(*) FROM public.n, public.o"))
 }
