@@ -43,6 +43,8 @@ type Copy struct {
 	// found. They are zero until the planning has succeeded.
 	Recovery  backup.Recovery `json:"recovery,omitzero"`
 	DroppedAt time.Time       `json:"dropped_at,omitzero"`
+	// DroppedDatabase is true if [RestoreTarget.BeforeDrop] has turned out to name a database.
+	DroppedDatabase bool `json:"dropped_database,omitempty"`
 	// Position is the end of the last replayed record. LastCommitAt is the time of the last replayed commit, or zero if the
 	// backup already contains that commit.
 	Position     wal.Position `json:"position,omitzero"`
@@ -56,7 +58,8 @@ type Copy struct {
 func newCopy(c api.Copy) Copy {
 	return Copy{ID: c.ID, Member: c.Member, Target: RestoreTarget(c.Request.RestoreTarget), RequestedAt: c.RequestedAt,
 		State: string(c.State), Progress: c.Progress, Error: c.Error, Recovery: c.Recovery, DroppedAt: c.DroppedAt,
-		Position: c.Position, LastCommitAt: c.LastCommitAt, ConnString: c.ConnString, ExpiresAt: c.ExpiresAt}
+		DroppedDatabase: c.DroppedDatabase, Position: c.Position, LastCommitAt: c.LastCommitAt, ConnString: c.ConnString,
+		ExpiresAt: c.ExpiresAt}
 }
 
 // CopyOptions configures [Client.CreateCopy].

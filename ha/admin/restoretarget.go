@@ -15,7 +15,8 @@ type RestoreTarget struct {
 	// Ago selects the time that precedes the request by this much, according to a member's clock.
 	Ago time.Duration `json:"ago_ns,omitempty"`
 	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL, with or without
-	// a schema. The search takes about as long as a restore.
+	// a schema. Without Database, it may also be the name of a database, and the later drop counts. The search takes about as
+	// long as a restore.
 	BeforeDrop string `json:"before_drop,omitempty"`
 	// Database is the database of BeforeDrop, by default postgres.
 	Database string `json:"database,omitempty"`

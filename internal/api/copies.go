@@ -25,7 +25,8 @@ type RestoreTarget struct {
 	backup.Target
 	// Ago selects the time that precedes the request by this much.
 	Ago time.Duration `json:"ago_ns,omitempty"`
-	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL.
+	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL. Without
+	// Database, it may also be the name of a database.
 	BeforeDrop string `json:"before_drop,omitempty"`
 	// Database is the database of BeforeDrop, by default postgres.
 	Database string `json:"database,omitempty"`
@@ -100,6 +101,8 @@ type Copy struct {
 	// Recovery is set when the planning has succeeded. DroppedAt is then the time of the commit that before_drop has found.
 	Recovery  backup.Recovery `json:"recovery,omitzero"`
 	DroppedAt time.Time       `json:"dropped_at,omitzero"`
+	// DroppedDatabase is true if before_drop has turned out to name a database.
+	DroppedDatabase bool `json:"dropped_database,omitempty"`
 
 	// Position is the end of the last replayed record, and LastCommitAt the time of the last replayed commit.
 	Position     wal.Position `json:"position,omitzero"`

@@ -18,47 +18,51 @@ type planner struct {
 	progress func(string)
 }
 
-// plan returns the recovery for a copy, and when the table of its request was dropped.
-func (p planner) plan(ctx context.Context, c api.Copy) (_ backup.Recovery, droppedAt time.Time, err error) {
+// plan returns the recovery for a copy, and the drop that its request names.
+func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, backup.Drop, error) {
 	requested := c.Request.RestoreTarget
 	target := requested.Target
 	switch {
 	case !c.DroppedAt.IsZero(): // The search has succeeded before a restart.
-		return c.Recovery, c.DroppedAt, nil
+		return c.Recovery, backup.Drop{Target: c.Recovery.Target, At: c.DroppedAt, IsDatabase: c.DroppedDatabase}, nil
 	case requested.Ago != 0:
 		target.Time = c.RequestedAt.Add(-requested.Ago).Truncate(time.Microsecond)
 	}
 	p.progress("choosing a backup")
 	r, err := p.backups.PlanRecovery(ctx, target)
 	if err != nil || requested.BeforeDrop == "" {
-		return r, time.Time{}, err
+		return r, backup.Drop{}, err
 	}
-	return p.findDrop(ctx, r, cmp.Or(requested.Database, defaultDatabase), requested.BeforeDrop)
+	return p.findDrop(ctx, r, requested.Database, requested.BeforeDrop)
 }
 
 // findDrop searches the WAL after the backup of latest, and then that between the older backups, newest first.
-func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, table string) (backup.Recovery, time.Time, error) {
+func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, name string) (backup.Recovery, backup.Drop, error) {
 	repo, err := p.backups.OpenRepository(ctx)
 	if err != nil {
-		return backup.Recovery{}, time.Time{}, err
+		return backup.Recovery{}, backup.Drop{}, err
 	}
 	defer func() { _ = repo.Close() }()
 	progress := func(step string) { p.progress("searching for the drop: " + step) }
 	for r := latest; ; {
-		target, droppedAt, err := p.copier.FindDrop(ctx, repo, r, database, table, progress)
+		drop, err := p.copier.FindDrop(ctx, repo, r, database, name, progress)
 		if !errors.Is(err, backup.ErrNotFound) {
-			r.Target = target
-			return r, droppedAt, err
+			r.Target = drop.Target
+			return r, drop, err
 		}
 		searchedFrom := r.Backup
 		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline})
 		if errors.Is(err, api.ErrRejected) {
-			err = &api.Refusal{Text: fmt.Sprintf("database %s has had no drop of a table %s since %s, when backup %s ended; "+
-				"check the names of the table and the database, or restore to a time", database, table,
+			missing := fmt.Sprintf("database %s has had no drop of a table %s", cmp.Or(database, defaultDatabase), name)
+			if database == "" {
+				missing = fmt.Sprintf("no database %s was dropped, and %s", name, missing)
+			}
+			err = &api.Refusal{Text: fmt.Sprintf("%s since %s, when backup %s ended; "+
+				"check the names of the table and the database, or restore to a time", missing,
 				searchedFrom.StoppedAt.UTC().Format("2006-01-02 15:04:05 MST"), searchedFrom.Label)}
 		}
 		if err != nil {
-			return backup.Recovery{}, time.Time{}, err
+			return backup.Recovery{}, backup.Drop{}, err
 		}
 		r.ArchiveEnd = searchedFrom.Stop.LSN
 	}

@@ -66,13 +66,14 @@ func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (backup.
 		j.Progress = step
 	}
 	p := planner{backups: s.Backups, copier: s.Copier, progress: progress}
-	recovery, droppedAt, err := p.plan(ctx, r.Copy)
+	recovery, drop, err := p.plan(ctx, r.Copy)
 	if err != nil {
 		return backup.Copy{}, err
 	}
 	s.update(j, func(r *record) {
 		r.Recovery = recovery
-		r.DroppedAt = droppedAt
+		r.DroppedAt = drop.At
+		r.DroppedDatabase = drop.IsDatabase
 		r.Progress = ""
 		if r.State == api.CopyPlanning && !r.Request.PlanOnly {
 			r.State = api.CopyRestoring

@@ -87,10 +87,12 @@ type Copier interface {
 	// ScanWAL calls yield for the commits and restore points in the archived WAL of branch between from and to, in order,
 	// until it returns false. It omits a record that ends after to. A missing or damaged segment is an error.
 	ScanWAL(ctx context.Context, repo Repository, b Branch, major int, from, to wal.LSN, yield func(Record) bool) error
-	// FindDrop returns the target just before the latest commit that dropped a table, and the time of that commit. It searches
-	// the WAL from the end of r.Backup to r.ArchiveEnd, and ignores r.Target. table is a name as in SQL, with or without a
-	// schema. It returns ErrNotFound if that WAL has no such commit. It needs as much space as a copy. progress may be nil.
-	FindDrop(ctx context.Context, repo Repository, r Recovery, database, table string, progress func(string)) (Target, time.Time, error)
+	// FindDrop returns the latest drop of a table or a database. It searches the WAL from the end of r.Backup to r.ArchiveEnd,
+	// and ignores r.Target. name is that of a table as in SQL, with or without a schema, in the given database or else in
+	// postgres. The drop of that database counts as a drop of the table. If database is empty or equals name, the drop of the
+	// database with exactly that name counts too. It returns ErrNotFound if that WAL has no such drop. It needs as much space as
+	// a copy. progress may be nil.
+	FindDrop(ctx context.Context, repo Repository, r Recovery, database, name string, progress func(string)) (Drop, error)
 
 	// FreeSpace returns how many bytes a copy may occupy.
 	FreeSpace(ctx context.Context) (int64, error)
@@ -109,6 +111,15 @@ type Copier interface {
 	// DumpTables writes a psql script that creates and fills the given tables of a copy and their partitions, in one
 	// transaction. The names are as in SQL.
 	DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) error
+}
+
+// Drop is the result of [Copier.FindDrop].
+type Drop struct {
+	Target Target // the last point at which the table or the database exists
+	// At is the time of the commit. For DROP DATABASE, it may be an earlier time while the command ran.
+	At time.Time
+	// IsDatabase is set if the name was that of a database.
+	IsDatabase bool
 }
 
 // Record is a commit or a restore point in the WAL.

@@ -239,13 +239,13 @@ func testFindDropAndDump(t *testing.T, major string) {
 	r.run("DROP TABLE other.kept")
 	recovery := r.flush()
 
-	_, _, err := r.copier.FindDrop(ctx, r.repo, recovery, "postgres", "kept", nil)
+	_, err := r.copier.FindDrop(ctx, r.repo, recovery, "postgres", "kept", nil)
 	require.ErrorIs(t, err, backup.ErrNotFound)
-	target, at, err := r.copier.FindDrop(ctx, r.repo, recovery, "postgres", "app.orders", nil)
+	drop, err := r.copier.FindDrop(ctx, r.repo, recovery, "postgres", "app.orders", nil)
 	r.must(err)
-	require.WithinRange(t, at, beforeDrop, afterDrop)
+	require.WithinRange(t, drop.At, beforeDrop, afterDrop)
 
-	_, err = r.create("c", backup.PurposeInspect, recovery, target)
+	_, err = r.create("c", backup.PurposeInspect, recovery, drop.Target)
 	r.must(err)
 	var script bytes.Buffer
 	require.ErrorContains(t, r.copier.DumpTables(ctx, "c", "postgres", []string{"app.order"}, &script), "no table")

@@ -118,6 +118,40 @@ func testTargetDuringDropDatabase(t *testing.T, major string) {
 	require.Contains(t, warning, "shop")
 }
 
+func TestFindDroppedDatabase(t *testing.T) { forCopyVersions(t, testFindDroppedDatabase) }
+
+func testFindDroppedDatabase(t *testing.T, major string) {
+	r := newBackedUpRig(t, major, nil)
+	ctx := t.Context()
+	r.run("CREATE TABLE t (n int)", `CREATE DATABASE "My Shop"`, "CREATE DATABASE kept", "CREATE DATABASE crm")
+	crm := r.session("crm", nil)
+	r.must(pgsql.Exec(ctx, crm, "CREATE TABLE public.t ()"))
+	pgsql.Close(crm)
+	r.takeBackup()
+	r.run("INSERT INTO t VALUES (1)", "VACUUM FREEZE", "DROP DATABASE crm") // VACUUM also updates pg_database in place.
+	beforeDrop := r.now()
+	r.must(r.duringDrop(`"My Shop"`, func(string, uint64) { r.run("INSERT INTO t VALUES (2)") }))
+	afterDrop := r.now()
+	r.run(`CREATE DATABASE "My Shop"`)
+	recovery := r.flush()
+
+	_, err := r.copier.FindDrop(ctx, r.repo, recovery, "", "kept", nil)
+	require.ErrorIs(t, err, backup.ErrNotFound)
+
+	drop, err := r.copier.FindDrop(ctx, r.repo, recovery, "", "My Shop", nil)
+	r.must(err)
+	require.True(t, drop.IsDatabase)
+	require.WithinRange(t, drop.At, beforeDrop, afterDrop)
+	got, _ := r.inspect(recovery, drop.Target, validDatabasesSQL)
+	require.Equal(t, "My Shop,kept", got)
+
+	drop, err = r.copier.FindDrop(ctx, r.repo, recovery, "crm", "t", nil)
+	r.must(err)
+	require.False(t, drop.IsDatabase)
+	got, _ = r.inspect(recovery, drop.Target, validDatabasesSQL)
+	require.Equal(t, "My Shop,crm,kept", got)
+}
+
 func TestCopyWithDamagedDatabaseFails(t *testing.T) {
 	r := newBackedUpRig(t, "15", nil)
 	r.run("CREATE DATABASE shop", "CHECKPOINT")

@@ -28,7 +28,7 @@ const restoreTargetFlagNames = "--to, --to-lsn, --to-xid, --to-name and --before
 
 func (o *restoreTargetFlags) addFlags(f *pflag.FlagSet) {
 	o.addPointFlags(f)
-	f.StringVar(&o.beforeDrop, "before-drop", "", "restore up to the moment before this `table` was last dropped")
+	f.StringVar(&o.beforeDrop, "before-drop", "", "restore up to the moment before the table or database with this `name` was last dropped")
 	f.StringVar(&o.database, "database", "", "`name` of the database that has the tables (default: postgres)")
 }
 

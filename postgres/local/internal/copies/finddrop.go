@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
+	"slices"
 
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -16,13 +16,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 )
 
-// FindDrop implements backup.Copier. The WAL does not name the table, and its OID and files can change, so a temporary copy
-// replays the WAL and is asked before and after each commit that drops anything. That misses a partitioned table without
-// partitions, which has no files and no rows.
-func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, table string,
-	progress func(string)) (target backup.Target, at time.Time, err error) {
-	defer op.WrapError(&err, "find the drop of table "+table)
-	database = cmp.Or(database, c.cfg.Database)
+// FindDrop implements backup.Copier. The WAL names neither tables nor databases, and a table's OID and files can change, so a
+// temporary copy replays the WAL and is asked before and after each record that may drop anything. That misses a partitioned
+// table without partitions, which has no files and no rows.
+func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, name string,
+	progress func(string)) (drop backup.Drop, err error) {
+	defer op.WrapError(&err, "find the drop of "+name)
+	mayBeDatabase := database == "" || database == name
+	database = cmp.Or(database, "postgres")
 	err = c.withNew(ctx, "search-"+rand.Text(), func(ctx context.Context, in *instance) (keep bool, err error) {
 		in.record.Purpose, in.record.Recovery = backup.PurposeTest, r
 		p, err := c.restoreAndStart(ctx, in, repo, progress)
@@ -33,35 +34,82 @@ func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.
 		for {
 			record, err := p.next()
 			if errors.Is(err, io.EOF) {
+				drop.At = cmp.Or(drop.At, p.lastCommit, r.Backup.StoppedAt)
 				return false, nil
 			}
 			if err != nil {
 				return false, err
 			}
-			dropped := false
+			var dropsTable, dropsDatabase bool
 			completion, _ := record.Completion(r.Backup.Major)
-			if completion.MayDropTable && record.Start >= r.Backup.Stop.LSN {
-				dropped, err = p.acceptAndCheckDrop(ctx, record, database, table)
-			} else {
+			switch isConsistent := record.Start >= r.Backup.Stop.LSN; {
+			case isConsistent && completion.MayDropTable:
+				dropsTable, err = p.acceptAndCheckDrop(ctx, record, database, name)
+			case isConsistent && record.MayInvalidateDatabase(r.Backup.Major):
+				var invalidated string
+				invalidated, dropsTable, err = p.acceptAndCheckInvalidation(ctx, record, database, name)
+				dropsDatabase = mayBeDatabase && invalidated == name
+			default:
 				err = p.accept(ctx, record)
 			}
 			if err != nil {
 				return false, err
 			}
-			if dropped {
-				target, at = backup.Target{LSN: record.Start, Timeline: r.Target.Timeline}, completion.Time
+			if dropsTable || dropsDatabase {
+				drop = backup.Drop{Target: backup.Target{LSN: record.Start, Timeline: r.Target.Timeline}, IsDatabase: dropsDatabase}
+			}
+			// The first record of DROP DATABASE has no time. The next commit is that command's, or happens while it runs.
+			if drop.Target.LSN != 0 && drop.At.IsZero() {
+				drop.At = completion.Time
 			}
 		}
 	})
-	if err == nil && at.IsZero() {
-		err = fmt.Errorf("a drop after backup %s was %w", r.Backup.Label, backup.ErrNotFound)
+	if err == nil && drop.Target.LSN == 0 {
+		return backup.Drop{}, fmt.Errorf("a drop after backup %s was %w", r.Backup.Label, backup.ErrNotFound)
 	}
-	return target, at, err
+	return drop, err
+}
+
+// acceptAndCheckInvalidation accepts an update of pg_database. It returns the database whose drop begins with that record, or "",
+// and reports whether the given table is in it.
+func (p *replayer) acceptAndCheckInvalidation(ctx context.Context, update walrecord.Record, database, table string) (
+	invalidated string, dropsTable bool, err error) {
+	oid, err := p.findTable(ctx, database, table)
+	if err != nil {
+		return "", false, err
+	}
+	before, err := p.in.server.Load().databaseStates(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	if err := p.accept(ctx, update); err != nil {
+		return "", false, err
+	}
+	if err := p.catchUp(ctx); err != nil {
+		return "", false, err
+	}
+	after, err := p.in.server.Load().databaseStates(ctx)
+	for i := range min(len(before), len(after)) { // The record adds no row and removes none.
+		if after[i].IsInvalid && !before[i].IsInvalid {
+			invalidated = after[i].Name
+		}
+	}
+	return invalidated, oid != "" && invalidated == database, err
+}
+
+// findTable returns the OID of a table as of the last accepted record, or "" if there is none.
+func (p *replayer) findTable(ctx context.Context, database, table string) (oid string, err error) {
+	oid, err = p.query(ctx, database, "SELECT pg_catalog.to_regclass($1)::pg_catalog.oid", table)
+	// The name of a database need not be valid as that of a table. It may have a space, or several dots.
+	if slices.Contains([]string{"42602", "42601", "0A000"}, sqlState(err)) {
+		return "", nil
+	}
+	return oid, err
 }
 
 // acceptAndCheckDrop accepts a commit, and reports whether it drops the table that has the given name before it.
 func (p *replayer) acceptAndCheckDrop(ctx context.Context, commit walrecord.Record, database, table string) (bool, error) {
-	oid, err := p.query(ctx, database, "SELECT pg_catalog.to_regclass($1)::pg_catalog.oid", table)
+	oid, err := p.findTable(ctx, database, table)
 	if err != nil {
 		return false, err
 	}
