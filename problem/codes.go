@@ -84,6 +84,8 @@ const (
 	SlotUpdateFailed     Code = "slot_update_failed"
 	SlotNameConflict     Code = "slot_name_conflict"
 	SlotUndeclared       Code = "slot_undeclared"
+	SlotWithheld         Code = "slot_withheld"
+	SlotAheadOfWAL       Code = "slot_ahead_of_wal"
 	LogicalSlotsNotReady Code = "logical_slots_not_ready"
 )
 

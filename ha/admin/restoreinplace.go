@@ -42,6 +42,9 @@ type InPlacePlan struct {
 	// Warnings name the slots and replication clients that the restore breaks, and the members that do not take part.
 	// They include [backup.Recovery.Warning].
 	Warnings []string `json:"warnings,omitempty"`
+	// WithheldSlots names the permanent logical slots. After the restore, each is created again only once its definition has
+	// the confirmed_restore that the problem slot_withheld names.
+	WithheldSlots []string `json:"withheld_slots,omitempty"`
 	// ConnString is a libpq connection string of the leader's read-only copy, without a user or a password. The roles and
 	// passwords are those of the target. It is empty until the copy is staged.
 	ConnString string `json:"conn_string,omitempty"`

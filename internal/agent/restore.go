@@ -44,7 +44,7 @@ func (n *Node) commitRestore(ctx context.Context, r cluster.Restore) error {
 	// No WAL of the new timeline is archived yet. If this node fails, its successor resumes archiving at the fork.
 	archive := cluster.ArchiveStatus{Until: r.Fork.LSN, Timeline: forked.History.BranchPoint(r.Fork.Timeline).Timeline}
 	status := cluster.LeaderStatus{Optime: forked.End.LSN, RetainSlots: n.store.Status.RetainSlots,
-		CurrentSite: n.store.Status.CurrentSite, Archive: archive}
+		CurrentSite: n.store.Status.CurrentSite, Archive: archive, WithheldSlots: cluster.WithholdSlots(r.Fork.ID, n.config.Slots)}
 	return n.renewLeaseWith(ctx, policy.Renew{}, func(step *lease.Step) error {
 		txn := ops.RestoreTxn(r)
 		step.Txn.If = append(step.Txn.If, txn.If...)

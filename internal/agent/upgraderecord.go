@@ -40,8 +40,12 @@ func (n *Node) addSystemIDChange(step *lease.Step, u cluster.Upgrade, systemID s
 		step.Txn.If = append(step.Txn.If, txn.If...)
 		step.Txn.Then = append(step.Txn.Then, txn.Then...)
 	}
+	withheld := n.store.Status.WithheldSlots
 	for _, key := range []string{cluster.KeyHistory, cluster.KeyStatus, cluster.KeyOptime} {
-		if _, present := n.store.Snapshot.Item(key); present {
+		switch _, present := n.store.Snapshot.Item(key); {
+		case key == cluster.KeyStatus && len(withheld.Names) > 0: // The new timeline history does not show the restore.
+			step.Txn.Then = append(step.Txn.Then, dcs.Put(key, cluster.EncodeStatus(cluster.LeaderStatus{WithheldSlots: withheld})))
+		case present:
 			step.Txn.Then = append(step.Txn.Then, dcs.Delete(key))
 		}
 	}

@@ -45,6 +45,8 @@ type RestorePlan struct {
 	LastDiscardedAt  time.Time `json:"last_discarded_at,omitzero"`
 	// Warnings name the slots and replication clients that the restore breaks, and the members that are down.
 	Warnings []string `json:"warnings,omitempty"`
+	// WithheldSlots names the permanent logical slots, which need an operator's confirmation after the restore.
+	WithheldSlots []string `json:"withheld_slots,omitempty"`
 	// ConnString is a libpq connection string of the leader's copy, without a user or a password. It is empty until that is staged.
 	ConnString string `json:"conn_string,omitempty"`
 }

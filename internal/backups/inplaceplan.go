@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -40,7 +41,13 @@ func describeRecovery(r backup.Recovery) (text string) {
 
 // addImpact adds to a plan what the restore discards and breaks. This member is the primary.
 func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
-	plan.Warnings = describeBrokenConsumers(p.Manager.Member.Report())
+	report := p.Manager.Member.Report()
+	plan.Warnings = describeBrokenConsumers(report)
+	plan.WithheldSlots = cluster.WithholdSlots(cluster.RestorePromotionID(plan.ID), report.Cluster.Config.Slots).Names
+	if len(plan.WithheldSlots) > 0 {
+		plan.Warnings = append(plan.Warnings, "these permanent logical slots are created again only after you have initialized "+
+			"their consumers again and confirmed that: "+strings.Join(plan.WithheldSlots, ", "))
+	}
 	if warning := plan.Recovery.Warning; warning != "" {
 		plan.Warnings = append(plan.Warnings, warning)
 	}

@@ -57,7 +57,7 @@ func severityOf(code problem.Code) Severity {
 		problem.DiskFull, problem.DiskFailed, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
 		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired,
 		problem.RelationFilesMissing, problem.DataDamaged, problem.DirectoryUnwritable, problem.UnmanagedPrimary,
-		problem.ScopeChanged:
+		problem.ScopeChanged, problem.SlotAheadOfWAL:
 		return Critical
 	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
 		return OK

@@ -278,6 +278,7 @@ type LeaderStatus struct {
 	Archive     ArchiveStatus // pgregent only
 	// UndeclaredSlots names the leader's logical slots of which pgregent keeps no copies. Patroni does not set it.
 	UndeclaredSlots []string
+	WithheldSlots   WithheldSlots // pgregent only
 }
 
 // ArchiveStatus is the state of the WAL archive as reported by the leader.

@@ -162,6 +162,9 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 	}
 	s.RetainSlots = decodeSlotNames(m["retain_slots"])
 	s.UndeclaredSlots = decodeSlotNames(m["undeclared_slots"])
+	if w, ok := m["withheld"].(map[string]any); ok && restoreNamePattern.MatchString(asString(w["restore"])) {
+		s.WithheldSlots = WithheldSlots{Restore: asString(w["restore"]), Names: decodeSlotNames(w["slots"])}
+	}
 	if a, ok := m["archive"].(map[string]any); ok {
 		tl, _ := asInt(a["timeline"])
 		s.Archive = ArchiveStatus{Until: asLSN(a["until"]), Timeline: wal.Timeline(tl), Missing: strings.Fields(asString(a["missing"]))}

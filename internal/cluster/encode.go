@@ -261,8 +261,9 @@ func EncodeStatus(s LeaderStatus) []byte {
 		CurrentSite string            `json:"current_site,omitempty"`
 		Archive     archiveJSON       `json:"archive,omitzero"`
 		Undeclared  []string          `json:"undeclared_slots,omitempty"`
+		Withheld    WithheldSlots     `json:"withheld,omitzero"`
 	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), s.CurrentSite, archiveJSON{
-		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}, s.UndeclaredSlots})
+		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}, s.UndeclaredSlots, s.WithheldSlots})
 }
 
 // Row returns the entry as a JSON array of its original length: three elements without timestamp and leader, four

@@ -32,6 +32,9 @@ func (p Promotion) Epoch() uint64 {
 	return n
 }
 
+// RestoresLostCluster reports whether init --restore made the promotion. It is the only one that precedes the first lease.
+func (p Promotion) RestoresLostCluster() bool { return strings.HasPrefix(p.ID, "0-") }
+
 // AnnouncedBy reports whether the promotion's ID is one that member published in the given lease epoch.
 func (p Promotion) AnnouncedBy(epoch uint64, member string) bool {
 	return strings.HasPrefix(p.ID, PromotionID(epoch, member, ""))

@@ -114,7 +114,7 @@ func (p *dynamicParser) warnSlotOptions() {
 				continue // permanentSlots warns
 			}
 			path := key + "." + name
-			warnUnknown(path, options, "type", "database", "plugin", "cluster_type")
+			warnUnknown(path, options, "type", "database", "plugin", "cluster_type", "confirmed_restore")
 			if !slot.Logical() && (pyvalue.Truthy(options["database"]) || pyvalue.Truthy(options["plugin"])) {
 				p.warn("%s is a physical slot; a logical one needs type: logical, database and plugin", path)
 			}

@@ -146,7 +146,8 @@ func Settings() []Setting {
 			"standby leader; see postgresql.create_replica_methods."},
 		{"slots", TypeMapping, "", false,
 			"Permanent replication slots, which survive a failover, by name: {type: physical} or {type: logical, " +
-				"database: ..., plugin: ...}. Aliases: permanent_slots, permanent_replication_slots."},
+				"database: ..., plugin: ...}. After a restore, a logical slot also needs the confirmed_restore that check prints. " +
+				"Aliases: permanent_slots, permanent_replication_slots."},
 		{"ignore_slots", TypeMappings, "", false,
 			"Slots that pgregent does not manage, matched by name, type, database and plugin. Other unknown slots " +
 				"are dropped; on a primary, only after they have been unused for member_slots_ttl."},

@@ -16,6 +16,8 @@ import (
 type PermanentSlot struct {
 	Database, Plugin string // empty for a physical slot
 	ClusterType      string // "primary", "standby", or empty for both kinds of cluster
+	// ConfirmedRestore names the restore after which an operator has initialized the consumer of a logical slot again.
+	ConfirmedRestore string
 }
 
 // Logical reports whether it is a logical slot.
@@ -80,7 +82,8 @@ func parsePermanentSlot(v any) (slot PermanentSlot, ok bool) {
 	case !isMap:
 		return slot, false
 	case logical && (kind == nil || kind == "logical"):
-		return PermanentSlot{Database: database, Plugin: plugin, ClusterType: text("cluster_type")}, true
+		return PermanentSlot{Database: database, Plugin: plugin, ClusterType: text("cluster_type"),
+			ConfirmedRestore: text("confirmed_restore")}, true
 	}
 	return PermanentSlot{ClusterType: text("cluster_type")}, kind == nil || kind == "physical"
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // inPlaceFlags holds the flags of the restore command that concern a restore in place.
@@ -90,6 +91,11 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 		return err
 	}
 	a.printAndRecordOutcome("The cluster is restored to %s.", plan.Target)
+	withheld := cluster.WithheldSlots{Restore: cluster.RestorePromotionID(plan.ID)}
+	for _, name := range plan.WithheldSlots {
+		a.printLine("Logical slot %s is withheld. Make its consumer discard its position and its data, and then run:\n  %s", name,
+			withheld.ConfirmCommandLine(name))
+	}
 	a.printLine("To get the discarded commits back instead, run:\n  %s", a.restoreCommandLine("--in-place", "--undo"))
 	return nil
 }

@@ -39,8 +39,8 @@ func restoreSettings(file *configFile, m backups.Manifest) (notes []string) {
 	}
 	dynamic := dynconfig.Parse(file.Bootstrap)
 	if len(dynamic.Slots) > 0 {
-		notes = append(notes, "Backups contain no replication slots. These begin again at the restored position, so their consumers "+
-			"must copy the data again: "+strings.Join(slices.Sorted(maps.Keys(dynamic.Slots)), ", ")+".")
+		notes = append(notes, "Backups contain no replication slots. These are withheld until you have initialized their "+
+			"consumers again, and confirmed that with the command that pgregent check prints: "+strings.Join(slices.Sorted(maps.Keys(dynamic.Slots)), ", ")+".")
 	}
 	if dynamic.SynchronousModeStrict {
 		notes = append(notes, "synchronous_mode_strict is on, so commits wait until another member has joined.")

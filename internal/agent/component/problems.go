@@ -45,6 +45,8 @@ const (
 	SourceWarnings
 	SourceServices
 	SourceSessions
+	SourceSlotsAhead
+	SourceWithheldSlots
 )
 
 // Set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.

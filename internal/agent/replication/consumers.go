@@ -1,10 +1,13 @@
 package replication
 
 import (
+	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // consumerBacklog records since when a logical slot has been behind the primary at the same confirmed position.
@@ -47,4 +50,49 @@ func (s *Slots) UpdateConsumerBacklogAges() map[string]time.Duration {
 		return nil
 	}
 	return s.consumers.observe(s.server.Slots, s.server.Position().LSN, s.host.Now()-s.server.StatusAge())
+}
+
+// slotsAhead records, by name, the first observation in which a slot had confirmed a position beyond the end of WAL.
+type slotsAhead map[string]consumerBacklog
+
+// observe records the slots of a primary, and returns those whose position the WAL has not reached a second later. A single
+// observation proves nothing, because it may have read the end of WAL before a consumer confirmed more.
+func (a *slotsAhead) observe(slots []postgres.Slot, end wal.LSN, now time.Duration) (names []string) {
+	next := slotsAhead{}
+	for _, slot := range slots {
+		if slot.Confirmed <= end {
+			continue
+		}
+		first := (*a)[slot.Name]
+		if first.confirmed <= end {
+			first = consumerBacklog{confirmed: slot.Confirmed, since: now}
+		}
+		next[slot.Name] = first
+		if now-first.since >= time.Second {
+			names = append(names, slot.Name)
+		}
+	}
+	*a = next
+	return names
+}
+
+// reportSlotsAheadOfWAL reports the logical slots of a primary that skip commits. PostgreSQL accepts any position that a
+// consumer confirms, including one from WAL that a restore or a failover has discarded.
+func (s *Slots) reportSlotsAheadOfWAL() {
+	var slots []postgres.Slot
+	end := s.server.Position().LSN
+	if s.server.Responding && s.server.Role == postgres.RolePrimary && end != 0 {
+		slots = s.server.Slots
+	}
+	var found []problem.Problem
+	for _, name := range s.ahead.observe(slots, end, s.host.Now()-s.server.StatusAge()) {
+		found = append(found, problem.Problem{
+			Code:    problem.SlotAheadOfWAL,
+			Subject: name,
+			Cause: fmt.Sprintf("logical slot %q has confirmed a position beyond the end of WAL, so its consumer receives no "+
+				"commit up to that position", name),
+			Remedy: fmt.Sprintf("stop the consumer, run `SELECT pg_drop_replication_slot('%s')`, and initialize the consumer again", name),
+		})
+	}
+	s.problems.ReplaceForSource(component.SourceSlotsAhead, found)
 }

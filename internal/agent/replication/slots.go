@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/dynconfig"
 	"github.com/pgregent/pgregent/internal/pgsettings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/internal/slotname"
@@ -55,6 +57,7 @@ type Slots struct {
 	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
 
 	consumers consumerProgress
+	ahead     slotsAhead
 	automatic automaticParameters
 
 	slotCopies
@@ -95,6 +98,10 @@ func (s *Slots) localPlanner() slotPlanner {
 	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
+	if withheld := s.withheldSlots().Names; len(withheld) > 0 {
+		o.permanentSlots = maps.Clone(o.permanentSlots)
+		maps.DeleteFunc(o.permanentSlots, func(name string, _ dynconfig.PermanentSlot) bool { return slices.Contains(withheld, name) })
+	}
 	if slices.ContainsFunc(o.members, isKeptOnOldVersion) {
 		o.members = slices.DeleteFunc(slices.Clone(o.members), isKeptOnOldVersion)
 	}
@@ -115,7 +122,7 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
-		CurrentSite: s.self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots()}
+		CurrentSite: s.self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots()}
 	wanted, _ := s.localPlanner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
@@ -206,6 +213,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	for _, m := range s.config.IgnoreSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
 	}
+	s.postponeLogicalSlots(&w)
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
 		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
 		w.Direct = s.server.UpstreamMember().Is(o.leader)
@@ -281,6 +289,8 @@ func withoutPositions(w postgres.DesiredSlots) postgres.DesiredSlots {
 // maintains the permanent slots, and advances the slots that have no local consumer.
 func (s *Slots) Reconcile(ctx context.Context) {
 	s.reportUndeclaredSlots()
+	s.reportWithheldSlots()
+	s.reportSlotsAheadOfWAL()
 	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return
 	}
