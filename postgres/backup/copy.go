@@ -105,8 +105,8 @@ type Copier interface {
 	RemoveCopy(ctx context.Context, id string) error
 
 	// VerifyCopy checks all databases of a copy of PurposeTest with amcheck, and then runs the query, if there is one, in a
-	// read-only transaction. It ends the copy's recovery to install amcheck there. It returns the corruption that it found, or
-	// why the query failed. An error means that the result is unknown.
+	// read-only transaction, as a role that can only read. It ends the copy's recovery to install amcheck there. It returns the
+	// corruption that it found, or why the query failed. An error means that the result is unknown.
 	VerifyCopy(ctx context.Context, id string, q Query) (findings []string, err error)
 	// DumpTables writes a psql script that creates and fills the given tables of a copy and their partitions, in one
 	// transaction. The names are as in SQL.

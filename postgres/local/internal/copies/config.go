@@ -182,7 +182,9 @@ func (c *Copier) writeConfig(in *instance, s *server) error {
 	// Only the agent's user can reach the socket, and the passwords in old data may be unknown.
 	hba := "local all " + pgsql.QuoteIdent(s.user) + " trust\nhost replication all all reject\n"
 	var ident []byte
-	if in.record.Purpose != backup.PurposeTest {
+	if in.record.Purpose == backup.PurposeTest {
+		hba += "local all all trust\n" // The role for the test query does not exist yet.
+	} else {
 		memberHBA, err := os.ReadFile(c.dir.ResolveConfigPath(cmp.Or(member["hba_file"], "pg_hba.conf")))
 		if err != nil {
 			return fmt.Errorf("read the member's pg_hba.conf: %w", err)

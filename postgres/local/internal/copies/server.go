@@ -182,7 +182,7 @@ func (s *server) clientEnv(database string) []string {
 
 // connect opens a superuser session whose search_path has only pg_catalog.
 func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	return s.connectWith(ctx, database, s.sessionSettings())
+	return s.connectAs(ctx, s.user, database, s.sessionSettings())
 }
 
 // connectWithUserPath is like connect, but keeps the database's search_path, so that names mean what the user expects. The
@@ -190,15 +190,15 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 func (s *server) connectWithUserPath(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	settings := s.sessionSettings()
 	delete(settings, "search_path")
-	return s.connectWith(ctx, database, settings)
+	return s.connectAs(ctx, s.user, database, settings)
 }
 
-func (s *server) connectWith(ctx context.Context, database string, settings map[string]string) (*pgconn.PgConn, error) {
+func (s *server) connectAs(ctx context.Context, user, database string, settings map[string]string) (*pgconn.PgConn, error) {
 	config, err := pgenv.ParseConfig(fmt.Sprintf("host=%s port=%d", s.socketDir(), s.port))
 	if err != nil {
 		return nil, err
 	}
-	config.User, config.Database, config.RuntimeParams = s.user, database, settings
+	config.User, config.Database, config.RuntimeParams = user, database, settings
 	config.RuntimeParams["client_encoding"] = "UTF8"
 	config.ConnectTimeout = pgclient.QueryTimeout
 	return pgconn.ConnectConfig(ctx, config)

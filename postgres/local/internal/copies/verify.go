@@ -22,8 +22,7 @@ import (
 )
 
 const (
-	userQueryTimeout = 10 * time.Minute
-	maxFindings      = 20
+	maxFindings = 20
 	// amcheckFoundProblems is the exit status of pg_amcheck if it has found corruption, or could not read a relation.
 	amcheckFoundProblems = 2
 )
@@ -84,7 +83,10 @@ const (
 	databasesSQL = `SELECT json_agg(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2`
 	// disableEventTriggersSQL keeps the users' code from running.
 	disableEventTriggersSQL = `UPDATE pg_event_trigger SET evtenabled = 'D'`
-	installAmcheckSQL       = `CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog; ALTER EXTENSION amcheck UPDATE`
+	// installAmcheckSQL also moves an existing amcheck to pg_catalog. pg_amcheck passes an oid where the functions take a regclass,
+	// so a user who can create functions in their schema could define a better match, and the superuser would run that.
+	installAmcheckSQL = `CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog;
+		ALTER EXTENSION amcheck SET SCHEMA pg_catalog; ALTER EXTENSION amcheck UPDATE`
 )
 
 // runAmcheck checks all tables and B-tree indexes.
@@ -152,35 +154,6 @@ func (r amcheckReport) findings() (findings []string) {
 		return append(findings[:maxFindings], "pg_amcheck has found more corruption")
 	}
 	return findings
-}
-
-// runUserQuery returns how the query has failed, or "" if it has passed. The failure never includes table data.
-func runUserQuery(ctx context.Context, s *server, database, sql string) (failure string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, userQueryTimeout+time.Minute)
-	defer cancel()
-	conn, err := s.connectWithUserPath(ctx, database)
-	if isMissingDatabase(err) {
-		return fmt.Sprintf("needs the database %s, which does not exist", database), nil
-	}
-	if err != nil {
-		return "", err
-	}
-	defer pgsql.Close(conn)
-	err = pgsql.Exec(ctx, conn, fmt.Sprintf("BEGIN READ ONLY; SET statement_timeout = %d", userQueryTimeout.Milliseconds()))
-	if err != nil {
-		return "", err
-	}
-	rows := conn.ExecParams(ctx, sql, nil, nil, nil, nil)
-	isTrue := rows.NextRow() && len(rows.Values()) > 0 && string(rows.Values()[0]) == "t"
-	switch _, err := rows.Close(); {
-	case err != nil && conn.IsClosed():
-		return "", fmt.Errorf("run the test query: %w", withoutServerMessage(err))
-	case err != nil:
-		return "has failed: " + withoutServerMessage(err).Error(), nil
-	case !isTrue:
-		return "has not returned true", nil
-	}
-	return "", nil
 }
 
 // queryJSON decodes the only value of a query. It leaves result alone if that is NULL.
