@@ -45,7 +45,8 @@ func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []st
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}
 	}
-	statements, err := postUpgradeStatements(ctx, connect, server.Databases, u.programs.Major())
+	statements, omitted, err := postUpgradeStatements(ctx, connect, server.Databases, u.programs.Major())
+	warnings = append(warnings, omitted...)
 	if err != nil {
 		return warnings, err
 	}
@@ -72,27 +73,33 @@ type postUpgradeStatement struct {
 	sql      string
 }
 
-// postUpgradeStatements returns the statements that collect statistics and update extensions.
-func postUpgradeStatements(ctx context.Context, connect connector, databases []string, major int) ([]postUpgradeStatement, error) {
+// postUpgradeStatements returns the statements that collect statistics and update extensions, and a warning for each update
+// that is left to the operator.
+func postUpgradeStatements(ctx context.Context, connect connector, databases []string,
+	major int) (_ []postUpgradeStatement, warnings []string, _ error) {
 	var rough, updates, full []postUpgradeStatement
 	for _, database := range databases {
 		// From version 18, pg_upgrade carries over all but the extended statistics.
 		if major < 18 {
 			rough = append(rough, postUpgradeStatement{database, "SET default_statistics_target = 1; SET vacuum_cost_delay = 0", "ANALYZE"})
 		}
-		var outdated []string
-		err := connect.queryJSON(ctx, database, `SELECT json_agg(name ORDER BY e.oid)
-			FROM pg_available_extensions JOIN pg_extension e ON extname = name WHERE installed_version <> default_version`, &outdated)
-		if err != nil {
-			return nil, fmt.Errorf("list the extensions of database %s: %w", database, err)
+		var outdated []outdatedExtension
+		if err := connect.queryJSON(ctx, database, outdatedExtensionsSQL, &outdated); err != nil {
+			return nil, nil, fmt.Errorf("list the extensions of database %s: %w", database, err)
 		}
-		for _, name := range outdated {
+		for _, extension := range outdated {
+			sql := "ALTER EXTENSION " + pgsql.QuoteIdent(extension.Name) + " UPDATE"
+			if !extension.Safe {
+				warnings = append(warnings, fmt.Sprintf("%s was not run in database %s, because a role that is not a superuser owns "+
+					"the extension or can create objects in its schema; review those objects, and run it yourself", sql, database))
+				continue
+			}
 			// Limit the lock wait, because clients queue behind an ALTER EXTENSION that waits for a lock.
-			updates = append(updates, postUpgradeStatement{database, "SET lock_timeout = '2s'", "ALTER EXTENSION " + pgsql.QuoteIdent(name) + " UPDATE"})
+			updates = append(updates, postUpgradeStatement{database, "SET lock_timeout = '2s'", sql})
 		}
 		full = append(full, postUpgradeStatement{database, "", "ANALYZE"})
 	}
-	return slices.Concat(rough, updates, full), nil
+	return slices.Concat(rough, updates, full), warnings, nil
 }
 
 // isStatementError reports whether a statement failed although the server is still usable.
