@@ -25,7 +25,8 @@ const (
 	defaultDatabase = "postgres"
 )
 
-const identitySQL = "SELECT (extract(epoch FROM pg_catalog.pg_postmaster_start_time()) * 1000000)::bigint"
+// identitySQL qualifies its operator, because the database's owner chooses the search_path, and a pooler rejects one at login.
+const identitySQL = "SELECT (extract(epoch FROM pg_catalog.pg_postmaster_start_time()) OPERATOR(pg_catalog.*) 1000000)::bigint"
 
 var errOtherServer = errors.New("the session was served by another server than the primary")
 

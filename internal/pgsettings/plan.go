@@ -15,8 +15,12 @@ import (
 
 // ParametersQuery is the query for the server parameters that PlanChange needs. Each row has six text columns: the
 // name, then the fields of Parameter in order. Only a superuser or a member of pg_read_all_settings sees Altered.
+//
+// The query also reports search_path, so its session keeps the one that the database's owner has chosen. Every name and operator
+// must therefore be qualified.
 const ParametersQuery = `SELECT name, setting, COALESCE(unit, ''), vartype, context,
-	COALESCE(sourcefile LIKE '%/postgresql.auto.conf', false)::text FROM pg_catalog.pg_settings ORDER BY name`
+	COALESCE(sourcefile OPERATOR(pg_catalog.~~) '%/postgresql.auto.conf', false)::pg_catalog.text
+	FROM pg_catalog.pg_settings ORDER BY name`
 
 // Parameter describes a parameter of a running server. It is one row of ParametersQuery.
 type Parameter struct {

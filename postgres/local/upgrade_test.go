@@ -52,6 +52,7 @@ func TestUpgrade(t *testing.T) {
 		{"unusual", "15", "18", true, testUpgradeUnusualCluster},
 		{"login-trigger", "18", "19", true, testUpgradeWithLoginTrigger},
 		{"user-settings", "15", "17", true, testUpgradeIgnoresUserSettings},
+		{"owner-code", "15", "17", false, testUpgradeRunsNoOwnerCode},
 		{"interrupted", "15", "17", true, testUpgradeInterrupted},
 		{"pending-changes", "15", "17", true, testUpgradeRefusesPendingChanges},
 		{"pending-changes", "18", "19", true, testUpgradeRefusesPendingChanges},

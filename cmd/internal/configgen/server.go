@@ -25,11 +25,15 @@ const serverTimeout = 30 * time.Second
 
 // parametersQuery returns the parameters that were configured, and those named in $1. A disabled archive_command shows
 // a placeholder instead of its value.
+//
+// The query also reports search_path, so the session keeps the one that the database's owner has chosen. Every name and operator
+// in this file must therefore be qualified.
 const parametersQuery = `
 SELECT name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings
-WHERE name = ANY($1)
-   OR source IN ('configuration file', 'command line', 'environment variable')
-      AND context <> 'internal' AND name NOT LIKE 'recovery\_target%' AND setting <> '(disabled)'`
+WHERE name OPERATOR(pg_catalog.=) ANY($1)
+   OR source OPERATOR(pg_catalog.=) ANY('{configuration file,command line,environment variable}')
+      AND context OPERATOR(pg_catalog.<>) 'internal' AND name OPERATOR(pg_catalog.!~~) 'recovery\_target%'
+      AND setting OPERATOR(pg_catalog.<>) '(disabled)'`
 
 // FromServer returns the configuration of a member that takes over a running server on this machine. dsn is a
 // connection string of a superuser, which the PG* variables of this process complete. If the server rejects the
@@ -54,7 +58,8 @@ func FromServer(ctx context.Context, dsn string, environ []string, askPassword f
 		return nil, fmt.Errorf("read the server's parameters: %w", err)
 	}
 	var binDir string
-	if err := conn.QueryRow(ctx, "SELECT setting FROM pg_catalog.pg_config WHERE name = 'BINDIR'").Scan(&binDir); err != nil {
+	const binDirQuery = "SELECT setting FROM pg_catalog.pg_config WHERE name OPERATOR(pg_catalog.=) 'BINDIR'"
+	if err := conn.QueryRow(ctx, binDirQuery).Scan(&binDir); err != nil {
 		return nil, fmt.Errorf("find the server's binaries: %w", err)
 	}
 	f.ensureSection("postgresql")["bin_dir"] = binDir

@@ -165,7 +165,7 @@ func (b *Bootstrapper) runInSingleUserMode(ctx context.Context, sql string) erro
 	}
 	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.
 	parameters := map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic", "log_statement": "none",
-		"allow_system_table_mods": "on", "archive_mode": "on"}
+		"allow_system_table_mods": "on", "archive_mode": "on", "search_path": "pg_catalog"}
 	for name, value := range c.Settings { // Prepared transactions, for example, do not fit into the defaults.
 		parameters[name] = strconv.Itoa(value)
 	}
