@@ -32,7 +32,8 @@ type View struct {
 
 // Edit replaces the protected settings, except for those of the backups.
 type Edit struct {
-	// Generation is that of the settings from which PostgreSQL was made. The request is refused if they have changed.
+	// Generation is that of the settings from which PostgreSQL was made. The request is refused if any that it replaces have
+	// changed since.
 	Generation uint64     `json:"generation"`
 	PostgreSQL PostgreSQL `json:"postgresql"`
 	// CertificateNames are the DNS names and IP addresses to have in the members' certificates, in addition to their own.
@@ -56,7 +57,7 @@ func (k *Keeper) View() View {
 // Edit checks and applies e. Its errors are those of Update.
 func (k *Keeper) Edit(ctx context.Context, e Edit) error {
 	_, err := k.Update(ctx, e.Author, func(s *Settings) error {
-		if s.Generation != e.Generation {
+		if isCurrent := e.Generation <= s.Generation && s.Generation-e.Generation <= s.ChangesSinceEdit; !isCurrent {
 			return &api.Refusal{Conflict: true, Text: fmt.Sprintf("the protected settings were changed concurrently: they have "+
 				"generation %d, not %d; try again", s.Generation, e.Generation)}
 		}
@@ -75,6 +76,11 @@ func (k *Keeper) Edit(ctx context.Context, e Edit) error {
 		return nil
 	})
 	return err
+}
+
+// editable returns the part of s that an Edit replaces.
+func (s Settings) editable() Settings {
+	return Settings{HBA: s.HBA, Ident: s.Ident, Parameters: s.Parameters, CertificateNames: s.CertificateNames}
 }
 
 func (k *Keeper) checkEdit(before, after Settings) error {

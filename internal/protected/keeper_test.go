@@ -304,6 +304,24 @@ func TestConcurrentUpdatesAreNotLost(t *testing.T) {
 	})
 }
 
+func TestEditConflictsOnlyWithOtherEdits(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *testCluster) {
+		edit := func(generation uint64, value string) error {
+			return c.a.keeper.Edit(t.Context(), Edit{Generation: generation,
+				PostgreSQL: PostgreSQL{Parameters: map[string]string{"archive_command": value}}})
+		}
+		require.NoError(t, edit(0, "first"))
+		require.NoError(t, c.b.update(func(s *Settings) { s.DiscardWAL = true }))
+		require.NoError(t, c.b.update(func(s *Settings) { s.Restore = &Restore{ID: "r"} }))
+		require.Error(t, edit(0, "outdated"))
+		require.Error(t, edit(4, "from the future"))
+		require.NoError(t, edit(1, "second"))
+		require.Error(t, edit(3, "outdated"))
+		c.settle()
+		require.Equal(t, "second", c.b.command())
+	})
+}
+
 func TestSecretsStayPrivate(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *testCluster) {
 		require.NoError(t, c.a.update(func(s *Settings) {

@@ -17,6 +17,9 @@ type Settings struct {
 	Generation uint64    `json:"generation"`
 	Author     string    `json:"author,omitempty"`
 	ChangedAt  time.Time `json:"changed_at,omitzero"`
+	// ChangesSinceEdit counts the latest generations in which only the settings of backups and restores have changed. Those
+	// do not conflict with an Edit.
+	ChangesSinceEdit uint64 `json:"changes_since_edit,omitempty"`
 
 	// HBA and Ident are the lines of pg_hba.conf and pg_ident.conf. Parameters are PostgreSQL's parameters, such as
 	// shared_preload_libraries. A member's own file takes precedence.

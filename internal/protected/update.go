@@ -92,6 +92,10 @@ func nextDocument(latest document, author string, change func(*Settings) error) 
 		return latest, false, nil
 	}
 	s.Generation, s.Author, s.ChangedAt = latest.Generation+1, author, time.Now().UTC()
+	s.ChangesSinceEdit = latest.ChangesSinceEdit + 1
+	if len(changedNames(latest.editable(), s.editable())) > 0 {
+		s.ChangesSinceEdit = 0
+	}
 	if next, err = newDocument(s); err != nil {
 		return document{}, false, &api.Refusal{Text: err.Error(), Err: api.ErrInvalid}
 	}
