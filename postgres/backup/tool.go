@@ -77,9 +77,6 @@ type Repository interface {
 
 	// Restore copies a backup into an empty directory. It configures no recovery, and touches no other directory.
 	Restore(ctx context.Context, o RestoreOptions) error
-	// RestoreCommand returns a restore_command for a server that Restore has put into dataDir. It cannot modify the repository,
-	// and is valid until Close.
-	RestoreCommand(dataDir string) string
 	// FetchWAL copies a WAL segment or a timeline history file to path. It returns ErrNotFound if the archive lacks it.
 	FetchWAL(ctx context.Context, systemID, name, path string) error
 

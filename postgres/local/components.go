@@ -99,6 +99,7 @@ func (s *Server) createDataComponents() {
 		RewindOptions: cfg.RewindOptions,
 	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
+		Recover:              s.copier.RecoverDataDir,
 		Scope:                cfg.Scope,
 		CustomConf:           cfg.CustomConf,
 		Port:                 s.port,

@@ -14,9 +14,9 @@ import (
 type LostCluster struct {
 	// Method is the built-in method pgbackrest, with the settings stanza and config.
 	Method postgres.Method
-	// RestoreCommand fetches WAL from the archive; see [backup.Repository.RestoreCommand].
-	RestoreCommand string
-	Recovery       backup.Recovery
+	// Repository supplies the archived WAL.
+	Repository backup.Repository
+	Recovery   backup.Recovery
 	// Timeline is the timeline on which the restored cluster continues. It must be later than that of Recovery.Branch.
 	Timeline wal.Timeline
 	// PromotionID goes into the history file of Timeline; see [wal.PromotionCommentLine].
@@ -27,10 +27,12 @@ type LostCluster struct {
 type RestoredCluster struct {
 	// Fork is where the recovery has ended and the new timeline begins.
 	Fork wal.Position
-	// LastCommitAt is when the last replayed transaction ended. It is zero if none has ended since the start of the backup.
+	// LastCommitAt is the time of the last replayed commit. It is zero if there was none since the start of the backup.
 	LastCommitAt time.Time
 	// DisabledSubscriptions are the names of the subscriptions that were enabled.
 	DisabledSubscriptions []string
+	// Warning is [backup.Recovery.Warning], with what the recovery has added to it.
+	Warning string
 }
 
 // CheckLostCluster checks that the backup fits on the file system of the data directory, and that the directories of its

@@ -144,7 +144,7 @@ func (m *machine) describeRestore(file configFile, data *restoreData, changes []
 		notes = append(notes, fmt.Sprintf("These subscriptions are now disabled: %s. Their publishers may be further ahead than the "+
 			"restored data. Once the original cluster is gone, copy their tables again or enable them.", strings.Join(names, ", ")))
 	}
-	if warning := data.Plan.Recovery.Warning; warning != "" {
+	if warning := data.Result.Warning; warning != "" {
 		notes = append(notes, "Warning: "+warning+".")
 	}
 	if data.OriginalIsAlive {

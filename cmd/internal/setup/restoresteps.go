@@ -91,7 +91,7 @@ func (r stepEnv) openUnusedServer(pg installation, dataDir string) (*local.Serve
 
 func (r stepEnv) describeLostCluster(ctx context.Context, plan backups.LostCluster) (local.LostCluster, error) {
 	commands, err := r.tool.Install(ctx, r.location)
-	return local.LostCluster{Method: postgres.Method(commands.Clone), RestoreCommand: r.repo.RestoreCommand(r.dataDir),
+	return local.LostCluster{Method: postgres.Method(commands.Clone), Repository: r.repo,
 		Recovery: plan.Recovery, Timeline: plan.FreeTimeline}, err
 }
 

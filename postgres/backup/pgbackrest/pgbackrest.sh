@@ -4,7 +4,6 @@
 #
 #   push DATADIR PATH         archive_command
 #   get DATADIR FILE PATH     restore_command of a member
-#   replay DATADIR FILE PATH  restore_command of a restored copy
 #   bare ARGUMENT...          the same program without the configuration, for the preflight checks of an upgrade
 #   COMMAND [OPTION...]       any command of pgBackRest, such as info
 
@@ -72,16 +71,6 @@ get)
 	# A standby does nothing else while it waits, and asks again if the file is missing.
 	enter "$2"
 	pgbackrest archive-get --pg1-path="$PWD" --io-timeout=2 "$3" "$4" || exit 1
-	;;
-replay)
-	# PostgreSQL takes any status up to 125 for the end of the archive, so an error must have a higher one.
-	enter "$2"
-	for _ in 1 2 3; do
-		pgbackrest archive-get --pg1-path="$PWD" "$3" "$4"
-		status=$?
-		[ $status -gt 1 ] || exit $status
-	done
-	exit 255
 	;;
 bare)
 	shift

@@ -237,8 +237,8 @@ func TestExpireAndVerify(t *testing.T) {
 		r.damage("backup/"+stanza+"/"+second.Label+"/bundle", "1")
 		r.damage(archiveRoot, middle+"-")
 		wantDamage(second.Label, secondDiff.Label, r.systemID()+middle)
-		if status, out := r.shell(r.repo.RestoreCommand(r.dataDir), middle, "fetched"); status <= 125 {
-			r.Errorf("a copy would take a damaged segment for the end of the archive: status %d: %s", status, out)
+		if err := r.repo.FetchWAL(r.ctx, r.systemID(), middle, filepath.Join(r.base, "fetched")); err == nil || errors.Is(err, backup.ErrNotFound) {
+			r.Errorf("FetchWAL of a damaged segment: %v", err)
 		}
 		r.damage(archiveRoot, want[0]+"-")
 		wantDamage(r.systemID() + want[0])

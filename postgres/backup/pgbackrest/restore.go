@@ -65,8 +65,3 @@ func (r *repository) tablespaceOptions(ctx context.Context, o backup.RestoreOpti
 	}
 	return args, nil
 }
-
-// RestoreCommand implements backup.Repository.
-func (r *repository) RestoreCommand(dataDir string) string {
-	return scriptCommand(r.dir, "replay", dataDir) + ` %f "%p"`
-}

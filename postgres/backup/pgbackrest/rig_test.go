@@ -202,7 +202,7 @@ func (r *rig) recover(label string) *server {
 func (r *rig) replay(dataDir string) *server {
 	r.Helper()
 	r.must(os.WriteFile(filepath.Join(dataDir, "recovery.signal"), nil, 0o600))
-	return r.start(dataDir, postgrestest.FreePort(r), "hot_standby=off", "restore_command="+r.repo.RestoreCommand(dataDir))
+	return r.start(dataDir, postgrestest.FreePort(r), "hot_standby=off", "restore_command="+scriptCommand(r.repo.dir, "get", dataDir)+` %f "%p"`)
 }
 
 // damage replaces the first file under dir in the repository whose name begins with prefix.

@@ -29,9 +29,9 @@ import (
 // archiving to the regular server.
 //
 // If recovery is non-nil, even if empty, WAL is restored from an archive and a new timeline begins. If it is nil, only
-// the WAL in the backup is replayed. lastCommitAt is zero if no transaction was replayed.
+// the WAL in the backup is replayed.
 func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Control,
-	recovery map[string]string) (lastCommitAt time.Time, err error) {
+	recovery map[string]string) error {
 	parameters := map[string]string{
 		"listen_addresses": "", "unix_socket_directories": b.dir.Path, "port": strconv.Itoa(b.cfg.Port), "ssl": "off",
 		"hot_standby": "off", "archive_mode": "on", "archive_command": "", "wal_level": "replica", "autovacuum": "off",
@@ -45,22 +45,22 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 		parameters[name] = strconv.Itoa(value)
 	}
 	if err := errors.Join(atomicfile.Remove(b.dir.Join("standby.signal")), atomicfile.Remove(b.dir.Join("recovery.signal"))); err != nil {
-		return time.Time{}, err
+		return err
 	}
 	if recovery != nil {
 		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
 		if _, err := atomicfile.WriteIfChanged(b.dir.Join("recovery.signal"), nil, b.dir.FileMode()); err != nil {
-			return time.Time{}, err
+			return err
 		}
 	}
 	args, remove, err := b.prepareIsolatedServerArgs(parameters)
 	if err != nil {
-		return time.Time{}, err
+		return err
 	}
 	defer remove()
 	env, err := pgproc.ClearStaleLocks(b.dir.Path)
 	if err != nil {
-		return time.Time{}, err
+		return err
 	}
 	ended := make(chan struct{})
 	defer close(ended)
@@ -69,16 +69,16 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 		Dir: b.dir.Path, Env: env, IsUserProgram: true, IsPostmaster: true,
 		StallTimeout: b.cfg.CopyStallTimeout})
 	if ctx.Err() != nil {
-		return time.Time{}, fmt.Errorf("recover the backup: %w", err)
+		return fmt.Errorf("recover the backup: %w", err)
 	}
 	if cause := backrest.FindArchiveError(out.Stderr); cause != "" {
-		return time.Time{}, fmt.Errorf("cannot read the WAL archive: %s; repair the repository, or select a working one with repo", cause)
+		return fmt.Errorf("cannot read the WAL archive: %s; repair the repository, or select a working one with repo", cause)
 	}
 	now, readErr := datadir.ReadControl(b.dir.Path)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
-		return time.Time{}, fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.Stderr))
+		return fmt.Errorf("recovery of the backup failed: %s", serverlog.StartupError(out.Stderr))
 	}
-	return serverlog.LastReplayedTransaction(out.Stderr), nil
+	return nil
 }
 
 // bootstrapRecoveryParameters returns the parameters for a recovery that creates a new cluster. It has no upstream and does not clean

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,11 +24,11 @@ import (
 
 // LostCluster is local.LostCluster, which documents it.
 type LostCluster struct {
-	Method         postgres.Method
-	RestoreCommand string
-	Recovery       backup.Recovery
-	Timeline       wal.Timeline
-	PromotionID    string
+	Method      postgres.Method
+	Repository  backup.Repository
+	Recovery    backup.Recovery
+	Timeline    wal.Timeline
+	PromotionID string
 }
 
 // RestoredCluster is local.RestoredCluster, which documents it.
@@ -37,6 +36,7 @@ type RestoredCluster struct {
 	Fork                  wal.Position
 	LastCommitAt          time.Time
 	DisabledSubscriptions []string
+	Warning               string
 }
 
 // method returns the bootstrap method that restores the chosen backup, and keeps its system identifier.
@@ -72,92 +72,42 @@ func (b *Bootstrapper) RestoreLostCluster(ctx context.Context, l LostCluster,
 	return result, err
 }
 
-// recoverAlongBranch recovers the backup in the data directory, and returns where and when the recovery has ended.
-func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ownConfig bool) (result RestoredCluster, err error) {
-	c, err := datadir.ReadFullControl(b.dir.Path)
-	if err != nil {
-		return result, err
-	}
-	history, err := b.installHistory(l)
-	if err != nil {
-		return result, err
-	}
+// recoverAlongBranch recovers the backup in the data directory like a restored copy, and promotes it.
+func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ownConfig bool) (RestoredCluster, error) {
 	// ALTER SYSTEM would override the settings that keep the restored cluster from archiving.
 	set := pgconf.ReadAutoConf(b.dir.Path)
 	maps.DeleteFunc(set, func(name, _ string) bool { return strings.HasPrefix(name, "archive_") })
 	if _, err := atomicfile.WriteIfChanged(b.dir.Join("postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
-		return result, err
+		return RestoredCluster{}, err
 	}
-	parameters := targetParameters(l.Recovery.Target)
-	hasTarget := len(parameters) > 0
-	parameters["recovery_target_timeline"] = fmt.Sprint(uint32(history.Tip))
-	parameters["restore_command"] = restrictToHistory(l.RestoreCommand, history, c.Redo, c.SegmentSize)
-	if result.LastCommitAt, err = b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, clone.Recovery{Parameters: parameters}); err != nil {
-		return result, err
-	}
-	if err := timelines.LabelNextPromotion(b.dir, history.Tip, ""); err != nil {
-		return result, err
-	}
-	restored, err := datadir.ReadTimelineHistory(b.dir.Path, l.Timeline)
+	recovered, err := b.cfg.Recover(ctx, l.Repository, l.Recovery, l.Timeline)
 	if err != nil {
-		return result, err
+		return RestoredCluster{}, err
 	}
-	result.Fork = restored.BranchPoint(l.Timeline)
-	// PostgreSQL takes a damaged segment for the end of the WAL. The last record may continue in a segment that was never
-	// archived, so the recovery need only get into the last one.
-	if end := l.Recovery.ArchiveEnd; !hasTarget && result.Fork.LSN+wal.LSN(c.SegmentSize) < end {
-		return result, fmt.Errorf("the recovery ended at %v, but the archive continues to %v, so a WAL segment is probably damaged; "+
-			"to accept the loss of the later commits, restore to an LSN before %[1]v", result.Fork.LSN, end)
+	from := recovered.Position.Timeline
+	if err := timelines.LabelNextPromotion(b.dir, from, l.PromotionID); err != nil {
+		return RestoredCluster{}, err
 	}
-	return result, nil
-}
-
-// installHistory writes the history files of the branch to pg_wal, and makes the recovery end on the chosen timeline.
-func (b *Bootstrapper) installHistory(l LostCluster) (history wal.History, err error) {
-	if history, err = l.Recovery.Branch.History(); err != nil {
-		return history, err
+	// The WAL in pg_wal ends at the target, so the server needs neither a target nor an archive.
+	promotion := clone.Recovery{Parameters: map[string]string{"recovery_target_timeline": fmt.Sprint(uint32(from))}}
+	if err := b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, promotion); err != nil {
+		return RestoredCluster{}, err
 	}
-	if files := l.Recovery.Branch.HistoryFiles; len(files) > 0 {
-		if err := timelines.InstallLeaderHistory(b.dir, files[len(files)-1], false); err != nil {
-			return history, err
+	// The mark tells the backups that the original's later commits are on an abandoned branch, which they keep restorable.
+	if l.Recovery.Target != (backup.Target{}) {
+		if err := timelines.MarkAsRestored(b.dir, l.Timeline); err != nil {
+			return RestoredCluster{}, err
 		}
 	}
-	for tl := history.Tip + 1; tl < l.Timeline; tl++ {
-		if err := timelines.SkipTimelineNumber(b.dir, tl); err != nil {
-			return history, err
-		}
+	history, err := datadir.ReadTimelineHistory(b.dir.Path, l.Timeline)
+	if err != nil {
+		return RestoredCluster{}, err
 	}
-	return history, timelines.LabelNextPromotion(b.dir, history.Tip, l.PromotionID)
-}
-
-// targetParameters returns the recovery parameters for a target. There are none for the end of the archive.
-func targetParameters(t backup.Target) map[string]string {
-	switch {
-	case !t.Time.IsZero(): // PostgreSQL does not accept the suffix Z.
-		return map[string]string{"recovery_target_time": t.Time.UTC().Format("2006-01-02 15:04:05.999999-07")}
-	case t.LSN != 0:
-		return map[string]string{"recovery_target_lsn": t.LSN.String(), "recovery_target_inclusive": "off"}
-	case t.XID != 0:
-		return map[string]string{"recovery_target_xid": strconv.FormatUint(t.XID, 10), "recovery_target_inclusive": "off"}
-	case t.Name != "":
-		return map[string]string{"recovery_target_name": t.Name}
+	if fork := history.BranchPoint(l.Timeline); fork != recovered.Position {
+		return RestoredCluster{}, fmt.Errorf("timeline %d begins at %v, but the recovery had reached %v", l.Timeline, fork, recovered.Position)
 	}
-	return map[string]string{}
-}
-
-// restrictToHistory returns a restore_command that cannot lead a recovery from start away from history.
-//
-// It hides the archive's history files, which any server may have written, so that PostgreSQL reads those in pg_wal. It also
-// hides the segments in which timelines end. If the next timeline's copy of one is not archived, PostgreSQL would fall back to
-// it, and go on to replay WAL that the cluster has abandoned.
-func restrictToHistory(command string, history wal.History, start wal.LSN, segmentSize uint64) string {
-	hidden := []string{"*.history"}
-	for _, ended := range history.Switches {
-		if ended.LSN >= start {
-			hidden = append(hidden, wal.SegmentName(ended.Timeline, ended.LSN, segmentSize))
-		}
-	}
-	return fmt.Sprintf("case %%f in %s) exit 1;; esac; %s", strings.Join(hidden, "|"), command)
+	result := RestoredCluster{Fork: recovered.Position, LastCommitAt: recovered.LastCommitAt, Warning: recovered.Recovery.Warning}
+	return result, timelines.LabelNextPromotion(b.dir, from, "")
 }
 
 // resetPasswordsAndDisableSubscriptions gives the cluster's other accounts their configured passwords, and returns the

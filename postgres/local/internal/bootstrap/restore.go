@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
@@ -95,26 +94,25 @@ func (b *Bootstrapper) restoreAndRecover(ctx context.Context, m postgres.Method,
 		recovery, external, err = b.cloner.RestoreWithBackRest(ctx, m, progress)
 	}
 	if err == nil {
-		_, err = b.recoverBackupAsNewCluster(ctx, m, ownConfig, recovery)
+		err = b.recoverBackupAsNewCluster(ctx, m, ownConfig, recovery)
 	}
 	return external, err
 }
 
-// recoverBackupAsNewCluster turns the backup in the data directory into a new cluster. lastCommitAt is zero if it replayed
-// no transaction.
+// recoverBackupAsNewCluster turns the backup in the data directory into a new cluster.
 func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres.Method, ownConfig bool,
-	recovery clone.Recovery) (lastCommitAt time.Time, err error) {
+	recovery clone.Recovery) error {
 	c, err := datadir.ReadFullControl(b.dir.Path)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
+		return fmt.Errorf("the bootstrap method did not produce a valid data directory: %w", err)
 	}
 	if c.CatalogMajor != b.programs.Major() {
-		return time.Time{}, fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
+		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
 			c.CatalogMajor, b.programs.Major())
 	}
 	other := b.needsNewSystemID(m)
 	if err := errors.Join(datadir.RestrictPermissions(b.dir.Path), b.dir.RestoreConfigFiles()); err != nil {
-		return time.Time{}, err
+		return err
 	}
 	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
 	set := pgconf.ReadAutoConf(b.dir.Path)
@@ -123,42 +121,42 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	})
 	auto := b.dir.Join("postgresql.auto.conf")
 	if _, err := atomicfile.WriteIfChanged(auto, nil, b.dir.FileMode()); err != nil {
-		return time.Time{}, err
+		return err
 	}
-	if lastCommitAt, err = b.recoverInIsolatedServer(ctx, c, recovery.Parameters); err != nil {
-		return time.Time{}, err
+	if err := b.recoverInIsolatedServer(ctx, c, recovery.Parameters); err != nil {
+		return err
 	}
 	if err := b.checkReachedSegment(recovery.LastSegment); err != nil {
-		return time.Time{}, err
+		return err
 	}
 	if other {
 		if err := b.resetClusterIdentity(ctx, ownConfig); err != nil {
-			return time.Time{}, err
+			return err
 		}
 	}
 	if err := b.resetSuperuserPassword(ctx, other); err != nil {
-		return time.Time{}, err
+		return err
 	}
 	if _, err := atomicfile.WriteIfChanged(auto, []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
-		return time.Time{}, err
+		return err
 	}
 	// Remove the files that describe the original cluster's settings. The new cluster has its own dynamic
 	// configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
 		if err := atomicfile.Remove(b.dir.Join(name)); err != nil {
-			return time.Time{}, err
+			return err
 		}
 	}
 	if !ownConfig {
 		if err := b.unmarkGeneratedHBAAndIdent(); err != nil {
-			return time.Time{}, err
+			return err
 		}
 	}
 	hba := filepath.Join(b.dir.ConfigDir, "pg_hba.conf")
 	if !fsutil.Exists(hba) {
-		return lastCommitAt, nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
+		return nil // There is no pg_hba.conf to append to; postgresql.pg_hba must provide one.
 	}
-	return lastCommitAt, fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
+	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
 }
 
 // checkReachedSegment returns an error if the recovery has ended before the named segment. PostgreSQL takes a missing or damaged

@@ -89,9 +89,9 @@ func (c *Copier) startServer(in *instance, overrides map[string]string) error {
 	return nil
 }
 
-// choosePort returns the port of a copy. That of a test only names its socket.
+// choosePort returns the port of a copy. That of a private one only names its socket.
 func (c *Copier) choosePort(r record) (int, error) {
-	if r.Purpose == backup.PurposeTest {
+	if r.isPrivate() {
 		return 5432, nil
 	}
 	listener, err := net.Listen("tcp", ":"+strconv.Itoa(r.Port))
@@ -149,10 +149,13 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 	for name, value := range r.Limits {
 		p[name] = strconv.Itoa(value)
 	}
-	if r.Purpose == backup.PurposeTest {
-		p["listen_addresses"], p["ssl"], p["fsync"] = "", "off", "off"
+	if r.isPrivate() {
+		p["listen_addresses"], p["ssl"] = "", "off"
 	}
-	if r.Purpose != backup.PurposeReplace {
+	if r.Purpose == backup.PurposeTest {
+		p["fsync"] = "off"
+	}
+	if !r.mayBecomeCluster() {
 		p["allow_in_place_tablespaces"] = "on" // see replayer.neutralize
 	}
 	return p, nil
@@ -184,7 +187,8 @@ func (c *Copier) writeConfig(in *instance, s *server) error {
 	var ident []byte
 	if in.record.Purpose == backup.PurposeTest {
 		hba += "local all all trust\n" // The role for the test query does not exist yet.
-	} else {
+	}
+	if !in.record.isPrivate() {
 		memberHBA, err := os.ReadFile(c.dir.ResolveConfigPath(cmp.Or(member["hba_file"], "pg_hba.conf")))
 		if err != nil {
 			return fmt.Errorf("read the member's pg_hba.conf: %w", err)
@@ -239,6 +243,5 @@ func (in *instance) isolateDataDir(walDir string) error {
 	for _, file := range in.record.Recovery.Branch.HistoryFiles {
 		err = errors.Join(err, atomicfile.Write(data.WALFile(wal.HistoryFileName(file.Timeline)), []byte(file.Content), data.FileMode()))
 	}
-	return errors.Join(err, datadir.WriteStandbySignal(data.Path, ""), datadir.RestrictPermissions(data.Path),
-		in.checkLinks(in.record.External))
+	return errors.Join(err, datadir.WriteStandbySignal(data.Path, ""), datadir.RestrictPermissions(data.Path))
 }

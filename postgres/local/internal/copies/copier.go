@@ -77,7 +77,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 }
 
 func (c *Copier) newInstance(id string) *instance {
-	in := &instance{layout: layout{filepath.Join(copiesDirOf(c.dir.Path), id)}, busy: make(chan struct{}, 1)}
+	in := &instance{layout: layout{dir: filepath.Join(copiesDirOf(c.dir.Path), id)}, busy: make(chan struct{}, 1)}
 	in.record.ID = id
 	in.lifetime, in.end = context.WithCancelCause(context.Background())
 	return in

@@ -39,13 +39,9 @@ func (c *Copier) CreateCopy(ctx context.Context, id string, purpose backup.Purpo
 		if err != nil {
 			return false, err
 		}
-		err = p.replayToTarget(ctx)
-		p.archive.close()
-		if err != nil {
+		if err := p.run(ctx); err != nil {
 			return false, err
 		}
-		in.record.Position = p.position()
-		in.record.LastCommitAt = p.lastCommit
 		in.record.RecoveryTime = time.Since(begin)
 		if err := c.complete(ctx, in); err != nil {
 			return false, err
@@ -110,6 +106,12 @@ func (c *Copier) restoreAndStart(ctx context.Context, in *instance, repo backup.
 	if err := c.restore(ctx, in, repo, progress); err != nil {
 		return nil, err
 	}
+	return c.startReplay(ctx, in, repo, progress)
+}
+
+// startReplay starts the server in a restored and isolated data directory. The caller must close the archive of the result.
+func (c *Copier) startReplay(ctx context.Context, in *instance, repo backup.Repository, progress func(string)) (*replayer, error) {
+	r := in.record.Recovery
 	control, err := datadir.ReadControl(in.dataDir())
 	if err != nil {
 		return nil, err
@@ -119,7 +121,7 @@ func (c *Copier) restoreAndStart(ctx context.Context, in *instance, repo backup.
 	}
 	in.record.Limits = control.Settings
 	p := &replayer{in: in, progress: progress, start: func() error { return c.startServer(in, nil) }}
-	if in.record.Purpose == backup.PurposeReplace {
+	if in.record.mayBecomeCluster() {
 		p.undo = map[string][]walrecord.Patch{}
 	}
 	if err := p.start(); err != nil {
@@ -171,7 +173,8 @@ func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Reposito
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	if err := in.isolateDataDir(plan.walDir); err != nil || in.record.Purpose == backup.PurposeTest {
+	err = errors.Join(in.isolateDataDir(plan.walDir), in.checkLinks(in.record.External))
+	if err != nil || in.record.Purpose == backup.PurposeTest {
 		return err
 	}
 	for _, dir := range in.fileSystems() {

@@ -1,6 +1,7 @@
 package copies
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,9 +41,12 @@ func copiesDirOf(dir string) string {
 }
 
 // layout is the directory of one copy. It holds the data directory, and everything that must not become part of that.
-type layout struct{ dir string }
+type layout struct {
+	dir  string
+	data string // the data directory, if it is not in dir
+}
 
-func (l layout) dataDir() string       { return filepath.Join(l.dir, "data") }
+func (l layout) dataDir() string       { return cmp.Or(l.data, filepath.Join(l.dir, "data")) }
 func (l layout) walDir() string        { return filepath.Join(l.dataDir(), "pg_wal") }
 func (l layout) tablespaceDir() string { return filepath.Join(l.dir, "tablespaces") }
 func (l layout) savedAutoConf() string { return filepath.Join(l.dir, autoConfName) }

@@ -59,6 +59,15 @@ func (p *replayer) next() (walrecord.Record, error) {
 	}
 }
 
+// run replays the WAL up to the target, closes the archive, and records where the replay has ended.
+func (p *replayer) run(ctx context.Context) error {
+	defer p.archive.close()
+	err := p.replayToTarget(ctx)
+	p.in.record.Position = p.position()
+	p.in.record.LastCommitAt = p.lastCommit
+	return err
+}
+
 // replayToTarget accepts the WAL up to the target, waits until the server has replayed it, and checks the databases.
 func (p *replayer) replayToTarget(ctx context.Context) error {
 	r := p.in.record.Recovery
@@ -136,7 +145,7 @@ func (p *replayer) neutralize(record walrecord.Record) error {
 	}
 	// The server would link to the original location, and then write into the member's own tablespace.
 	location := record.TablespaceLocation()
-	if location == "" {
+	if location == "" || p.in.record.Purpose == purposeLostCluster { // The location of a lost cluster is the member's own.
 		return nil
 	}
 	if p.in.record.Purpose == backup.PurposeReplace {

@@ -1,6 +1,7 @@
 package timelines
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"os"
@@ -55,6 +56,18 @@ func writePromotionID(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	}
 	_, err = atomicfile.WriteIfChanged(path, []byte(content), dir.FileMode())
 	return err
+}
+
+// MarkAsRestored makes a timeline count as wal.History.Restored, although PostgreSQL has begun it without a recovery target.
+// It replaces the reason of the last entry in the history file, which must not have left the data directory yet.
+func MarkAsRestored(dir *datadir.Dir, tl wal.Timeline) error {
+	path := historyPath(dir, tl)
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	beforeReason := content[:bytes.LastIndexByte(content, '\t')+1]
+	return atomicfile.Write(path, append(beforeReason, "restored to a recovery target\n"...), dir.FileMode())
 }
 
 // hasPromotionID reports whether the timeline of f has a promotion ID, which means that a member of the cluster created it.
