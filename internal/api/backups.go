@@ -12,6 +12,7 @@ const (
 	// Members use the remaining paths.
 	RepositoryProbePath = "/repository-probe"
 	RestoreTestPath     = "/restore-test"
+	BackupToolPath      = "/backup-tool"
 	BackupSourcePath    = "/backup-source"
 )
 
@@ -92,6 +93,12 @@ type RestoreTestResult struct {
 	// Error says why the backup could not be restored or checked, if that is not known to be its fault. Test.Damage is valid
 	// even then.
 	Error string `json:"error,omitempty"`
+}
+
+// BackupTool is the response to POST /backup-tool.
+type BackupTool struct {
+	// NoBlockIncremental says why the member cannot restore block incremental backups. It is empty if it can.
+	NoBlockIncremental string `json:"no_block_incremental,omitempty"`
 }
 
 // BackupSource is the response to POST /backup-source.

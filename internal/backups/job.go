@@ -39,6 +39,9 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 	options := backup.Options{Full: j.full, Progress: func(done, total int64) {
 		j.progress(fmt.Sprintf("copied %s of %s", humanize.Bytes(uint64(done)), humanize.Bytes(uint64(total))))
 	}}
+	if err := j.chooseFormat(ctx, &options); err != nil {
+		return nil, err
+	}
 	b, from, err := j.copyFiles(ctx, options)
 	if err != nil {
 		return nil, err

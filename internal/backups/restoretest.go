@@ -162,6 +162,9 @@ func (m *Manager) runLocalTest(ctx context.Context, q api.RestoreTestRequest, pr
 	if settings.Generation < q.Generation {
 		return result, refuse("this member does not have the leader's protected settings yet")
 	}
+	if err := repo.CheckBlockIncremental(); err != nil && q.Recovery.Backup.BlockIncremental {
+		return result, refuse("%v", err)
+	}
 	if err := m.Copier.RemoveCopy(ctx, testCopyID); err != nil {
 		return result, fmt.Errorf("remove the copy of an earlier restore test: %w", err)
 	}

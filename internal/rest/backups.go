@@ -24,6 +24,7 @@ type Backups interface {
 	Probe(ctx context.Context, q api.RepositoryProbe) error
 	RunRestoreTest(ctx context.Context, q api.RestoreTestRequest) (api.RestoreTestResult, error)
 	ServeBackup(ctx context.Context) (api.BackupSource, error)
+	DescribeTool(ctx context.Context) (api.BackupTool, error)
 	Flush(ctx context.Context) error
 }
 
@@ -96,6 +97,12 @@ func backupEndpoints() []Endpoint {
 		Description: "Used by the leader to have a standby serve its files to a backup for the next minute.",
 		Result:      api.BackupSource{},
 		Codes:       StatusCodeDescriptions{200: "How to reach the files.", 412: "The member cannot serve them."},
+	}, {
+		Method: "POST", Path: api.BackupToolPath, ID: "describeBackupTool", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		serve:       withBackups(describeBackupTool),
+		Description: "Used by the leader to choose a backup format that all members can restore.",
+		Result:      api.BackupTool{},
+		Codes:       StatusCodeDescriptions{200: "What the member's tool supports.", 412: notEnabled, 503: "The tool cannot be run."},
 	}, {
 		Method: "POST", Path: api.FlushWALPath, ID: "flushWAL", Role: RoleAdmin, Extension: true, MemberToMember: true,
 		serve:       withBackups(flushWAL),
@@ -215,6 +222,10 @@ func probeRepository(ctx context.Context, m Backups, x *exchange) (any, error) {
 		return nil, rejection
 	}
 	return struct{}{}, m.Probe(ctx, q)
+}
+
+func describeBackupTool(ctx context.Context, m Backups, _ *exchange) (any, error) {
+	return m.DescribeTool(ctx)
 }
 
 func runRestoreTest(ctx context.Context, m Backups, x *exchange) (any, error) {

@@ -70,6 +70,9 @@ type Repository interface {
 	Catalog(ctx context.Context) (Catalog, error)
 	// Backup copies the local primary at low priority. It never resumes an earlier attempt, and expires nothing.
 	Backup(ctx context.Context, o Options) (Backup, error)
+	// CheckBlockIncremental returns an error unless this member's tool can take, verify and restore block incremental backups.
+	// The error names the remedy. It does no I/O.
+	CheckBlockIncremental() error
 	// Expire removes the backups with the given labels, and the WAL that precedes all remaining backups.
 	Expire(ctx context.Context, labels []string) error
 	// Verify reads all backups and archived WAL, and returns what is damaged. An error means that the result is unknown.
@@ -95,6 +98,9 @@ type Repository interface {
 type Options struct {
 	// Full requests a backup that depends on no other. Otherwise it holds the differences from the latest full backup.
 	Full bool
+	// BlockIncremental makes the backups that depend on a full one hold only the changed parts of files. It must be the same for
+	// all of them. See [Repository.CheckBlockIncremental].
+	BlockIncremental bool
 	// Standby is what the [StandbyServer] of the member from which the files are read has reported, or empty for the primary.
 	// Backup fails if it cannot use that member.
 	Standby string
@@ -137,6 +143,8 @@ type Backup struct {
 	// Size is the size of the restored data directory in bytes, and StoredSize what the backup adds to the repository.
 	Size       int64 `json:"size"`
 	StoredSize int64 `json:"stored_size"`
+	// BlockIncremental is as in [Options].
+	BlockIncremental bool `json:"block_incremental,omitempty"`
 	// HasBadPages reports that the tool found pages with a wrong checksum in the source.
 	HasBadPages bool `json:"has_bad_pages,omitempty"`
 }

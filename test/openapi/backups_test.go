@@ -131,6 +131,10 @@ func (fakeBackups) RunRestoreTest(context.Context, api.RestoreTestRequest) (api.
 	return api.RestoreTestResult{Test: sampleTest}, nil
 }
 
+func (fakeBackups) DescribeTool(context.Context) (api.BackupTool, error) {
+	return api.BackupTool{}, nil
+}
+
 func (fakeBackups) ServeBackup(context.Context) (api.BackupSource, error) {
 	return api.BackupSource{Standby: "pg2"}, nil
 }

@@ -53,6 +53,9 @@ func (s *planRestore) run(ctx context.Context, r stepEnv) error {
 	if s.LostCluster, err = backups.PlanLostCluster(ctx, r.repo, scanner.Capabilities().Copies, manifest, s.Target); err != nil {
 		return err
 	}
+	if err := r.repo.CheckBlockIncremental(); err != nil && s.Recovery.Backup.BlockIncremental {
+		return fmt.Errorf("backup %s: %w", s.Recovery.Backup.Label, err)
+	}
 	if pg, err = finder.findPostgreSQL(ctx, s.Recovery.Backup.Major); err != nil { // The target may precede a major upgrade.
 		return err
 	}

@@ -2,6 +2,7 @@ package pgbackrest
 
 import (
 	"context"
+	"fmt"
 	"regexp"
 	"strings"
 	"time"
@@ -19,6 +20,12 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 	args := []string{"backup", stanzaOption, "--log-level-console=detail", "--type=diff"}
 	if o.Full {
 		args[len(args)-1] = "--type=full"
+	}
+	if o.BlockIncremental {
+		if err := r.CheckBlockIncremental(); err != nil {
+			return backup.Backup{}, err
+		}
+		args = append(args, "--repo1-block")
 	}
 	if o.Standby != "" {
 		options, err := r.tool.cfg.standbyOptions(o.Standby, r.dir)
@@ -44,6 +51,20 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 		return backup.Backup{}, err
 	}
 	return r.findBackup(ctx, label)
+}
+
+// blockIncrementalMinor is the first minor version that has reliable block incremental backups in all its releases. They are
+// a beta feature in 2.45, whose format has changed since, and the releases up to 2.52.1 have fixed failures to verify and
+// restore them.
+const blockIncrementalMinor = 53
+
+// CheckBlockIncremental implements backup.Repository.
+func (r *repository) CheckBlockIncremental() error {
+	if minor := r.config.program.minor; minor < blockIncrementalMinor {
+		return fmt.Errorf("block incremental backups need pgBackRest 2.%d or later, but 2.%d is installed: upgrade it, or use "+
+			"another member", blockIncrementalMinor, minor)
+	}
+	return nil
 }
 
 var labelTimePattern = regexp.MustCompile(`[0-9]{8}-[0-9]{6}`)

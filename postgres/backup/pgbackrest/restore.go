@@ -17,6 +17,13 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 	if !filepath.IsAbs(o.DataDir) {
 		return fmt.Errorf("DataDir (%q) must be an absolute path", o.DataDir)
 	}
+	b, err := r.findBackup(ctx, o.Label)
+	if err == nil && b.BlockIncremental {
+		err = r.CheckBlockIncremental()
+	}
+	if err != nil {
+		return err
+	}
 	tablespaces, err := r.tablespaceOptions(ctx, o)
 	if err != nil {
 		return err
@@ -42,9 +49,6 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 // tablespaceOptions maps every tablespace of the backup. pgBackRest would otherwise restore it to its original directory, which
 // the member's server uses.
 func (r *repository) tablespaceOptions(ctx context.Context, o backup.RestoreOptions) ([]string, error) {
-	if _, err := r.findBackup(ctx, o.Label); err != nil {
-		return nil, err
-	}
 	// Only this form of the command lists tablespaces, and it does not report a missing backup in a useful way.
 	info, err := r.readInfo(ctx, "--set="+o.Label)
 	if err != nil {

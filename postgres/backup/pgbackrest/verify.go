@@ -20,6 +20,11 @@ func (r *repository) Verify(ctx context.Context) ([]backup.Damage, error) {
 	if err != nil {
 		return nil, err
 	}
+	// An old version would report intact block incremental backups as damaged.
+	isUnreadable := func(b backrest.Backup) bool {
+		return info.Describe(b).BlockIncremental && r.CheckBlockIncremental() != nil
+	}
+	info.Backups = slices.DeleteFunc(info.Backups, isUnreadable)
 	v := verification{info: info, statuses: map[string]string{}, details: map[string]string{}}
 	// By default, a worker waits 15 seconds before it reads a damaged file for the third time.
 	args := []string{"verify", stanzaOption, "--output=text", "--verbose", "--log-level-console=info", "--job-retry-interval=1"}

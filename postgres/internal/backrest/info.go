@@ -65,7 +65,10 @@ type Backup struct {
 	HasBadPages bool `json:"error"`
 	Info        struct {
 		Size       int64
-		Repository struct{ Delta int64 }
+		Repository struct {
+			Delta        int64
+			BlockMapSize *int64 `json:"size-map"` // only in a block incremental backup
+		}
 	}
 	Tablespaces []Tablespace `json:"tablespace"` // only with --set
 }
@@ -134,6 +137,8 @@ func (s Stanza) Describe(b Backup) backup.Backup {
 		Size:        b.Info.Size,
 		StoredSize:  b.Info.Repository.Delta,
 		HasBadPages: b.HasBadPages,
+
+		BlockIncremental: b.Info.Repository.BlockMapSize != nil,
 	}
 }
 

@@ -1,0 +1,48 @@
+package backups
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// TestDamagedBaseOfBlockIncrementalBackup checks that the next restore test finds damage on top of which a backup has succeeded,
+// and that a full backup follows.
+func TestDamagedBaseOfBlockIncrementalBackup(t *testing.T) {
+	newest := os.Getenv("PGREGENT_PGBACKREST")
+	if newest == "" {
+		postgrestest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
+	}
+	bin := t.TempDir()
+	require.NoError(t, os.Symlink(newest, filepath.Join(bin, "pgbackrest")))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	c, _ := initWithBackups(t)
+	base := c.awaitTestedFullBackup(1).Backups[0]
+	require.True(t, base.BlockIncremental)
+
+	// The block maps, which the next backup reads, follow the data of each file, and stay intact.
+	bundle, err := os.OpenFile(filepath.Join(c.repository, "backup", "pgregent", base.Label, "bundle", "1"), os.O_WRONLY, 0)
+	require.NoError(t, err)
+	_, err = bundle.WriteAt([]byte("damage"), 64)
+	require.NoError(t, err)
+	require.NoError(t, bundle.Close())
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
+	c.run("backup", "run")
+	_, err = c.Members[0].Command("backup", "test")
+	require.Error(t, err)
+
+	status := c.awaitBackups("a new full backup is tested", func(s backup.Status) bool {
+		return slices.ContainsFunc(s.Backups, func(e backup.Entry) bool {
+			return e.Base == "" && e.Label != base.Label && !e.TestedAt.IsZero()
+		})
+	})
+	for _, e := range status.Backups {
+		require.Equal(t, e.Label == base.Label || e.Base == base.Label, e.Unusable != "", e.Label)
+	}
+}
