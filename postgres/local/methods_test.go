@@ -382,7 +382,7 @@ func TestClusterWithTablespaces(t *testing.T) {
 	require.Equal(t, place, c.sql("SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'ts'"))
 }
 
-// TestBootstrapDoesNotEndAtRepositoryError checks that a bootstrap has all archived rows or fails.
+// TestBootstrapDoesNotEndAtRepositoryError checks that a restored cluster has all archived rows or fails.
 func TestBootstrapDoesNotEndAtRepositoryError(t *testing.T) {
 	a, repo := archived(t)
 	dir := filepath.Dir(repo.conf)
@@ -395,18 +395,24 @@ func TestBootstrapDoesNotEndAtRepositoryError(t *testing.T) {
 	a.sql("INSERT INTO public.t VALUES ('after')")
 	a.archives()
 
-	// The first request for the segment cannot read the directory that the file fault names.
+	// A request for the segment cannot read the directory in the first line of the file faults, and consumes that line.
 	program, err := exec.LookPath("pgbackrest")
 	require.NoError(t, err)
 	bin := t.TempDir()
 	require.NoError(t, os.WriteFile(bin+"/pgbackrest", fmt.Appendf(nil, `#!/bin/sh
-case "$*" in *archive-get*%s*) [ -f %[2]s/fault ] && read -r path <%[2]s/fault && rm %[2]s/fault && chmod 0 "$path" ;; esac
+case "$*" in *archive-get*%s*) read -r path <%[2]s/faults && sed -i 1d %[2]s/faults && chmod 0 "$path" ;; esac
 %s "$@"
 status=$?
 [ -z "$path" ] || chmod 750 "$path"
 exit $status
 `, segment, bin, program), 0o700))
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+
+	requireFaultsConsumed := func(t *testing.T) {
+		left, err := os.ReadFile(bin + "/faults")
+		require.NoError(t, err)
+		require.Empty(t, string(left))
+	}
 
 	builtIn := func(*Config) postgres.Method { return postgres.Method{Name: "pgbackrest", Section: repo.section()} }
 	script := func(c *Config) postgres.Method {
@@ -430,14 +436,24 @@ exit $status
 			if c.hasSecond {
 				t.Setenv("PGBACKREST_REPO2_PATH", dir+"/repo2")
 			}
-			require.NoError(t, os.WriteFile(bin+"/fault", []byte(dir+c.unreadable+"\n"), 0o600))
+			require.NoError(t, os.WriteFile(bin+"/faults", []byte(dir+c.unreadable+"\n"), 0o600))
 			b := newMember(t, c.method)
 			b.must(b.Initdb(t.Context(), nil))
-			require.NoFileExists(t, bin+"/fault")
+			requireFaultsConsumed(t)
 			b.start(postgres.RolePrimary, b.settings(), postgres.Upstream{})
 			require.Equal(t, "2", b.sql("SELECT count(*) FROM public.t WHERE what = 'after'"))
 		})
 	}
+	t.Run("restored by hand", func(t *testing.T) {
+		b := newRig(t, "15", nil)
+		repo.run("restore", "--pg1-path="+b.cfg.DataDir, "--cmd="+bin+"/pgbackrest")
+		require.NoError(t, os.WriteFile(bin+"/faults", []byte(strings.Repeat(dir+"/repo\n", 4)), 0o600))
+		b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
+		require.Equal(t, "t", b.sql("SELECT pg_promote(wait => false)"))
+		b.eventually("the server is promoted", func() bool { return b.sql("SELECT pg_is_in_recovery()") == "f" })
+		require.Equal(t, "2", b.sql("SELECT count(*) FROM public.t WHERE what = 'after'"))
+		requireFaultsConsumed(t)
+	})
 	t.Run("missing segment", func(t *testing.T) {
 		files, _ := filepath.Glob(dir + "/repo/archive/demo/15-1/*/" + segment + "-*")
 		require.NoError(t, os.Remove(files[0]))

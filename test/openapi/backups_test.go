@@ -58,6 +58,7 @@ func backUpAndRestore(c *client) {
 		{200, "POST /repository-probe", `{"url": "/backups", "options": {}, "file": "probe"}`},
 		{200, "POST /restore-test", `{"generation": 1, "recovery": ` + recovery + `}`},
 		{200, "POST /backup-source", ""},
+		{200, "POST /backup-tool", ""},
 		{200, "POST /flush-wal", ""},
 		{202, "POST /copies", `{"ago_ns": 1, "keep_ns": 1, "plan_only": true}`},
 		{202, "POST /copies", `{"before_drop": "orders", "database": "shop"}`},
@@ -132,7 +133,7 @@ func (fakeBackups) RunRestoreTest(context.Context, api.RestoreTestRequest) (api.
 }
 
 func (fakeBackups) DescribeTool(context.Context) (api.BackupTool, error) {
-	return api.BackupTool{}, nil
+	return api.BackupTool{NoBlockIncremental: "too old"}, nil
 }
 
 func (fakeBackups) ServeBackup(context.Context) (api.BackupSource, error) {

@@ -130,6 +130,9 @@ func openRepositoryAndRun(ctx context.Context, env Env, message stepMessage) (er
 		return err
 	}
 	defer func() { _ = os.RemoveAll(r.tempDir) }()
+	if err := os.Setenv("TMPDIR", r.tempDir); err != nil { // This process runs only the step.
+		return err
+	}
 	r.tool = pgbackrest.New(pgbackrest.Config{Dir: filepath.Join(r.tempDir, "pgbackrest"), DataDir: r.dataDir})
 	if r.repo, err = r.tool.Open(ctx, r.location); err != nil {
 		return err

@@ -10,6 +10,8 @@
 //   - The agent sees each record before the server does, and can act on those that would pause the replay, lock a table,
 //     or link the copy to a tablespace of the member.
 //
+// The same replay recovers a lost cluster in the member's own data directory; see [Copier.RecoverDataDir].
+//
 // The postmaster of a copy is a child of the agent and does not outlive it. The guard and the observer recognize the
 // member's postmaster by its working directory, so they ignore a copy.
 package copies

@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
@@ -56,7 +57,12 @@ func (m *Manager) installHistoryAndArchiveFilter(c *configureCall, f postgresqlC
 		return nil
 	}
 	if isReplica {
-		f.recovery["restore_command"] = timelines.WrapRestoreCommand(access.RestoreCommand)
+		command := access.RestoreCommand
+		// A restored backup may be promoted where the archive seems to end. A standby cluster only waits there.
+		if restoring && !c.settings.FollowArchive {
+			command = backrest.StrictRestoreCommand(command)
+		}
+		f.recovery["restore_command"] = timelines.WrapRestoreCommand(command)
 	}
 	// Wrap archive_command only if it comes from the settings. A wrapped copy of a command from an included file would
 	// override the operator's later edits of that file.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
@@ -69,11 +70,12 @@ func WrapArchiveCommand(command string) string {
 	return archivePrefix + shell.Quote(UnwrapCommand(command))
 }
 
-// UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand. It returns any other value unchanged.
+// UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand, and a backrest.StrictRestoreCommand inside the former.
+// It returns any other value unchanged.
 func UnwrapCommand(value string) string {
 	for _, prefix := range []string{restorePrefix, archivePrefix} {
 		if quoted, ok := strings.CutPrefix(value, prefix+"'"); ok {
-			return strings.ReplaceAll(strings.TrimSuffix(quoted, "'"), `'\''`, "'")
+			return backrest.UnwrapRestoreCommand(strings.ReplaceAll(strings.TrimSuffix(quoted, "'"), `'\''`, "'"))
 		}
 	}
 	return value
