@@ -88,7 +88,7 @@ func testOwnerCodeNeverRunsAsSuperuser(t *testing.T, major string) {
 	a.sql("ALTER DATABASE postgres CONNECTION LIMIT 0")
 	a.sql("ALTER DATABASE postgres SET role = " + ownercode.Owner)
 	recovery := a.flush()
-	_, _, err = a.copier.FindDrop(ctx, a.repo, recovery, "postgres", "dropped", nil)
+	_, err = a.copier.FindDrop(ctx, a.repo, recovery, "postgres", "dropped", nil)
 	a.must(err)
 	_, err = a.create("test", backup.PurposeTest, recovery, backup.Target{})
 	a.must(err)
