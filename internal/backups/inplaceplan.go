@@ -134,7 +134,8 @@ func describeBrokenConsumers(r *api.Report) (warnings []string) {
 		}
 	}
 	for _, s := range r.Server.Slots {
-		if !slices.Contains(own, s.Name) && !slices.Contains(absent, s.Name) {
+		isOfMember := slices.Contains(own, s.Name) || slices.Contains(absent, s.Name)
+		if isWithheld := r.Cluster.Config.Slots[s.Name].Logical(); !isOfMember && !isWithheld {
 			slots = append(slots, s.Name)
 		}
 	}
