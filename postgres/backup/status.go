@@ -19,9 +19,15 @@ type Status struct {
 	// stopped archiving, and keeps its WAL.
 	TakenOver bool `json:"taken_over,omitempty"`
 
-	// ObservedAt is when the repository was last read. RepositoryError says why a later attempt has failed.
+	// ObservedAt is when the repository was last read. Fault classifies what is wrong with it, and RepositoryError has the
+	// details.
 	ObservedAt      time.Time `json:"observed_at,omitzero"`
+	Fault           Fault     `json:"fault,omitempty"`
 	RepositoryError string    `json:"repository_error,omitempty"`
+	// Unconfirmed reports that the leader cannot read the repository, or has yet to. Backups and LastTest then describe what it
+	// held at ObservedAt, which may be gone, and Ranges is empty.
+	Unconfirmed bool  `json:"unconfirmed,omitempty"`
+	Space       Space `json:"space,omitzero"`
 
 	Backups []Entry `json:"backups,omitempty"` // oldest first
 	Ranges  []Range `json:"ranges,omitempty"`  // oldest first
@@ -43,6 +49,26 @@ type Status struct {
 	Waiting string `json:"waiting,omitempty"`
 	// PostponedExpiry is set while backups are due to expire, but are kept because a restore may be reading them.
 	PostponedExpiry *Postponement `json:"postponed_expiry,omitempty"`
+}
+
+// Fault is a state of a repository in which nothing can be backed up.
+type Fault string
+
+// Faults of a repository. One that is full or not writable can still be listed and restored from.
+const (
+	FaultUnreachable Fault = "unreachable"
+	FaultFull        Fault = "full"
+	FaultNotWritable Fault = "not_writable"
+	FaultEmptied     Fault = "emptied" // the files were deleted, or the file system is not mounted
+	FaultDamaged     Fault = "damaged" // the files that describe the repository are missing or unreadable
+)
+
+// AsUnconfirmed returns s without the claim that anything can be restored.
+func (s Status) AsUnconfirmed() Status {
+	s.Unconfirmed = true
+	s.Ranges = nil
+	s.Space = Space{}
+	return s
 }
 
 // Postponement says why a job that is due has not started.
@@ -119,6 +145,7 @@ type Job struct {
 	Member    string    `json:"member"`
 	Reason    string    `json:"reason,omitempty"` // why it was started
 	StartedAt time.Time `json:"started_at"`
+	Deadline  time.Time `json:"deadline,omitzero"` // when it is canceled
 	Error     string    `json:"error,omitempty"`
 	// Progress describes the current step of a running job. The DCS does not have it.
 	Progress string `json:"progress,omitempty"`
@@ -129,6 +156,7 @@ type Test struct {
 	Label     string    `json:"label"` // the backup that was restored
 	Member    string    `json:"member"`
 	StartedAt time.Time `json:"started_at"`
+	EndedAt   time.Time `json:"ended_at"`
 	// RecoveryTime is how long it took to restore the backup and replay the WAL up to Position.
 	RecoveryTime time.Duration `json:"recovery_time_ns"`
 	Position     wal.Position  `json:"position,omitzero"`

@@ -56,6 +56,8 @@ var (
 	ErrNotFound     = errors.New("not found in the repository")
 	ErrWrongKey     = errors.New("the key does not decrypt the repository")
 	ErrOtherCluster = errors.New("the repository belongs to another cluster")
+	ErrDamaged      = errors.New("the repository is damaged")
+	ErrFull         = errors.New("the repository is full")
 )
 
 // Repository holds the backups and the archived WAL of one cluster. Its methods are safe for concurrent use. When a method
@@ -65,15 +67,18 @@ type Repository interface {
 	// has been done. It returns ErrOtherCluster if the repository's current system identifier is neither that one nor
 	// formerSystemID, which is the identifier before a major upgrade or its reversal, or empty.
 	Attach(ctx context.Context, systemID, formerSystemID string) error
-	// Catalog lists the complete backups and the archived WAL. It returns ErrNotFound before the first Attach. An unreadable
-	// repository is an error, not an empty catalog.
+	// Catalog lists the complete backups and the archived WAL. It returns ErrNotFound before the first Attach, and if nothing
+	// restorable is left, in which case Attach removes the remains. It returns ErrDamaged if there are backups that it cannot
+	// list. An unreadable repository is an error, not an empty catalog.
 	Catalog(ctx context.Context) (Catalog, error)
 	// Backup copies the local primary at low priority. It never resumes an earlier attempt, and expires nothing.
+	// If it fails, it leaves all complete backups as they are.
 	Backup(ctx context.Context, o Options) (Backup, error)
 	// CheckBlockIncremental returns an error unless this member's tool can take, verify and restore block incremental backups.
 	// The error names the remedy. It does no I/O.
 	CheckBlockIncremental() error
-	// Expire removes the backups with the given labels, and the WAL that precedes all remaining backups.
+	// Expire removes the backups with the given labels, the remains of failed backups, and the WAL that precedes all remaining
+	// backups. It needs no free space. It must not run concurrently with Backup.
 	Expire(ctx context.Context, labels []string) error
 	// Verify reads all backups and archived WAL, and returns what is damaged. An error means that the result is unknown.
 	Verify(ctx context.Context) ([]Damage, error)
@@ -85,7 +90,7 @@ type Repository interface {
 
 	// ReadFile, WriteFile and RemoveFile keep small files of the caller's in the repository, also before Attach. They store
 	// the data as it is, without encryption. name has no slash. ReadFile returns ErrNotFound for a missing file. WriteFile
-	// replaces a file atomically.
+	// replaces a file atomically, and returns ErrFull if it fails for lack of space.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
 	WriteFile(ctx context.Context, name string, data []byte) error
 	RemoveFile(ctx context.Context, name string) error
@@ -126,6 +131,14 @@ type RestoreOptions struct {
 type Catalog struct {
 	Backups  []Backup  // oldest first
 	Archives []Archive // oldest first; the last one is current
+	Space    Space
+}
+
+// Space is the size of a repository's file system and the available part of it, in bytes. It is zero if that is unknown, as in
+// object storage.
+type Space struct {
+	Size int64 `json:"size"`
+	Free int64 `json:"free"`
 }
 
 // Backup describes a complete backup.
@@ -147,7 +160,18 @@ type Backup struct {
 	BlockIncremental bool `json:"block_incremental,omitempty"`
 	// HasBadPages reports that the tool found pages with a wrong checksum in the source.
 	HasBadPages bool `json:"has_bad_pages,omitempty"`
+	// Manifest is the state of the tool's list of the backup's files.
+	Manifest ManifestState `json:"manifest,omitempty"`
 }
+
+// ManifestState is the state of a backup's manifest. The zero value means that it is present.
+type ManifestState string
+
+// States of a backup's manifest.
+const (
+	ManifestCopyOnly ManifestState = "copy_only" // the backup can be restored, but the tool discards it after the next one
+	ManifestMissing  ManifestState = "missing"   // the backup cannot be restored
+)
 
 // Archive is the archived WAL of one system identifier. A major upgrade begins a new archive.
 type Archive struct {

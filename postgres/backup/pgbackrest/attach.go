@@ -51,21 +51,37 @@ func (r *repository) Attach(ctx context.Context, systemID, formerSystemID string
 	return r.saveControlFile(ctx, info.CurrentDatabase(), control)
 }
 
-// createStanza also succeeds after an interrupted attempt, which leaves a description of the archive that pgBackRest refuses to
-// complete.
+// createStanza first removes what an interrupted attempt or the deletion of a stanza has left, because pgBackRest creates a stanza
+// only in empty directories.
 func (r *repository) createStanza(ctx context.Context) error {
+	if err := r.checkRemainsAreUseless(ctx); err != nil {
+		return err
+	}
+	for _, dir := range []string{backupRoot, archiveRoot} {
+		if _, err := r.request(ctx, "repo-rm", "--recurse", dir); err != nil {
+			return err
+		}
+	}
+	_, err := r.request(ctx, "stanza-create", stanzaOption, "--no-online")
+	return err
+}
+
+// checkRemainsAreUseless returns backup.ErrDamaged if a stanza that pgBackRest does not find still has a backup and WAL. Those
+// can be restored once the missing files are put back, for example from a replica of the repository.
+func (r *repository) checkRemainsAreUseless(ctx context.Context) error {
+	manifests, err := r.listManifests(ctx)
+	if err != nil || len(manifests) == 0 {
+		return err
+	}
 	archived, err := r.list(ctx, archiveRoot)
 	if err != nil {
 		return err
 	}
-	hasWAL := slices.ContainsFunc(archived, func(f storedFile) bool { return !strings.HasPrefix(f.Path, "archive.info") })
-	if len(archived) > 0 && !hasWAL {
-		if _, err := r.request(ctx, "repo-rm", "--recurse", archiveRoot); err != nil {
-			return err
-		}
+	hasWAL := slices.ContainsFunc(archived, func(f storedFile) bool { return segmentPattern.MatchString(f.name()) })
+	if hasWAL {
+		return fmt.Errorf("%w: it has backups, but lacks %s/backup.info or %s/archive.info", backup.ErrDamaged, backupRoot, archiveRoot)
 	}
-	_, err = r.request(ctx, "stanza-create", stanzaOption, "--no-online")
-	return err
+	return nil
 }
 
 // localControlFile returns the member's pg_control if it has the given system identifier, and otherwise nil.

@@ -17,6 +17,9 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 	if err := r.config.write(r.dir); err != nil {
 		return backup.Backup{}, err
 	}
+	if err := r.protectLatestBackup(ctx); err != nil {
+		return backup.Backup{}, err
+	}
 	args := []string{"backup", stanzaOption, "--log-level-console=detail", "--type=diff"}
 	if o.Full {
 		args[len(args)-1] = "--type=full"

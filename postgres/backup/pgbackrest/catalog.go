@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -29,6 +31,8 @@ var (
 	// repository, whose names contain a checksum.
 	walNamePattern = regexp.MustCompile(`^[0-9A-F]{24}`)
 	segmentPattern = regexp.MustCompile(`^[0-9A-F]{24}-[0-9a-f]{40}(\.(bz2|gz|lz4|zst))?$`)
+	// spacePattern matches the total, used and available kilobytes and the percentage in the output of df.
+	spacePattern = regexp.MustCompile(` (\d+) +\d+ +(\d+) +\d+% `)
 )
 
 // storedFile is a file in the repository.
@@ -82,6 +86,13 @@ func filesOf(s backrest.Stanza, systemID string, files []storedFile) []storedFil
 func (r *repository) Catalog(ctx context.Context) (backup.Catalog, error) {
 	// The backups are read first, so that the listing includes the WAL that they need.
 	info, err := r.readInfo(ctx)
+	if errors.Is(err, backup.ErrNotFound) {
+		err = cmp.Or(r.checkRemainsAreUseless(ctx), err)
+	}
+	if err != nil {
+		return backup.Catalog{}, err
+	}
+	manifests, err := r.listManifests(ctx)
 	if err != nil {
 		return backup.Catalog{}, err
 	}
@@ -94,9 +105,11 @@ func (r *repository) Catalog(ctx context.Context) (backup.Catalog, error) {
 	if segmentSize == 0 {
 		return backup.Catalog{}, fmt.Errorf("the stanza %s is incomplete: %w", stanza, backup.ErrNotFound)
 	}
-	var c backup.Catalog
+	c := backup.Catalog{Space: r.measureSpace(ctx)}
 	for _, b := range info.Backups {
-		c.Backups = append(c.Backups, info.Describe(b))
+		described := info.Describe(b)
+		described.Manifest = manifests.stateOf(b.Label)
+		c.Backups = append(c.Backups, described)
 	}
 	for _, d := range info.Databases {
 		a := backup.Archive{SystemID: d.SystemID.String(), Major: d.Major(), SegmentSize: segmentSize}
@@ -108,12 +121,28 @@ func (r *repository) Catalog(ctx context.Context) (backup.Catalog, error) {
 	return c, nil
 }
 
+// measureSpace returns the space of a directory's file system, or zero. It runs df because a process, unlike a system call, can be
+// abandoned if the mount hangs.
+func (r *repository) measureSpace(ctx context.Context) (space backup.Space) {
+	storage := r.config.location.storage
+	if storage["type"] != "posix" && storage["type"] != "cifs" {
+		return space
+	}
+	out, _ := exec.CommandContext(ctx, "df", "-Pk", storage["path"]).Output()
+	if m := spacePattern.FindSubmatch(out); m != nil {
+		size, _ := strconv.ParseInt(string(m[1]), 10, 64)
+		free, _ := strconv.ParseInt(string(m[2]), 10, 64)
+		space = backup.Space{Size: size << 10, Free: free << 10}
+	}
+	return space
+}
+
 func addFiles(a *backup.Archive, files []storedFile) {
 	for _, f := range files {
 		if timeline, ok := wal.ParseHistoryFileName(f.name()); ok {
 			a.Timelines = append(a.Timelines, timeline)
 		}
-		if !segmentPattern.MatchString(f.name()) {
+		if !segmentPattern.MatchString(f.name()) || strings.HasPrefix(f.name(), leadingSegment) {
 			continue
 		}
 		if timeline, lsn, err := wal.ParseSegmentName(f.name()[:segmentNameLength], a.SegmentSize); err == nil {

@@ -6,43 +6,66 @@ import (
 	"path"
 	"slices"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Expire implements backup.Repository. It ignores a label that the repository lacks, so that it can be repeated.
+//
+// pgBackRest's command expire writes backup.info before it removes anything, which fails in a full repository. So the files are
+// removed first, and the command only drops the backups without a manifest from backup.info.
 func (r *repository) Expire(ctx context.Context, labels []string) error {
 	info, err := r.readInfo(ctx)
 	if err != nil {
 		return err
 	}
+	manifests, err := r.listManifests(ctx)
+	if err != nil {
+		return err
+	}
 	var expired []string
+	remaining := info
+	remaining.Backups = nil
 	for _, b := range info.Backups {
-		base := info.Describe(b).Base
-		switch {
-		case slices.Contains(labels, base): // pgBackRest expires it together with its base.
-			if !slices.Contains(labels, b.Label) {
-				return fmt.Errorf("cannot expire the backup %s, because %s depends on it", base, b.Label)
-			}
+		switch base := info.Describe(b).Base; {
 		case slices.Contains(labels, b.Label):
 			expired = append(expired, b.Label)
+		case slices.Contains(labels, base):
+			return fmt.Errorf("cannot expire the backup %s, because %s depends on it", base, b.Label)
+		default:
+			remaining.Backups = append(remaining.Backups, b)
 		}
 	}
-	for _, label := range expired {
-		// Without retention options, the command removes no other backup and no WAL.
-		if _, err := r.execute(ctx, backrest.Invocation{Args: []string{"expire", stanzaOption, "--set=" + label}, LowPriority: true}); err != nil {
-			return err
+	isRestorable := func(b backrest.Backup) bool { return manifests.stateOf(b.Label) != backup.ManifestMissing }
+	if len(expired) > 0 && !slices.ContainsFunc(remaining.Backups, isRestorable) {
+		return fmt.Errorf("cannot expire the backup %s, because no other one can be restored", expired[len(expired)-1])
+	}
+	if err := r.removeFailedBackups(ctx, info, manifests); err != nil {
+		return err
+	}
+	// Dependent backups go before their base, and manifests before the data, so that an interruption leaves no backup that only
+	// appears to be complete.
+	for _, label := range slices.Backward(expired) {
+		for _, name := range []string{manifestCopyName, manifestName, ""} {
+			if _, err := r.request(ctx, "repo-rm", "--recurse", path.Join(backupRoot, label, name)); err != nil {
+				return err
+			}
 		}
 	}
-	return r.expireWAL(ctx)
+	if err := r.expireWAL(ctx, remaining); err != nil {
+		return err
+	}
+	// The command would also delete a remaining backup that lacks its manifest. The next backup updates backup.info in that case.
+	wouldDeleteMore := slices.ContainsFunc(remaining.Backups, func(b backrest.Backup) bool { return manifests.stateOf(b.Label) != "" })
+	if len(expired) > 0 && !wouldDeleteMore {
+		_, err = r.request(ctx, "expire", stanzaOption) // Without retention options, it removes no other backup and no WAL.
+	}
+	return err
 }
 
 // expireWAL does not use pgBackRest's retention, which treats each directory of the archive separately. After a reversed
 // upgrade, that would remove WAL from the latest directory that the backups in the first one need.
-func (r *repository) expireWAL(ctx context.Context) error {
-	info, err := r.readInfo(ctx)
-	if err != nil {
-		return err
-	}
+func (r *repository) expireWAL(ctx context.Context, info backrest.Stanza) error {
 	files, err := r.list(ctx, archiveRoot)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package pgbackrest
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"os"
@@ -34,17 +35,31 @@ func checkFileName(name string) error {
 	return nil
 }
 
+// On SFTP, pgBackRest replaces a file by removing it and renaming the new one, so the file is missing for a moment, or for good if
+// the connection is lost in between. Every file has a copy there, and one of the two is replaced only while the other exists.
+const copySuffix = ".copy"
+
+func (r *repository) keepsCopies() bool { return r.config.location.storage["type"] == "sftp" }
+
 // ReadFile implements backup.Repository.
 func (r *repository) ReadFile(ctx context.Context, name string) ([]byte, error) {
 	if err := checkFileName(name); err != nil {
 		return nil, err
 	}
-	data, err := r.request(ctx, "repo-get", "--raw", filesDir+name)
-	if backrest.HasStatus(err, backrest.StatusFileMissing) {
-		return nil, fmt.Errorf("%s: %w", name, backup.ErrNotFound)
+	names := []string{name}
+	if r.keepsCopies() {
+		names = []string{name, name + copySuffix, name} // A writer may go on to the copy between the first two attempts.
 	}
-	return data, err
+	for _, name := range names {
+		if data, err := r.request(ctx, "repo-get", "--raw", filesDir+name); !backrest.HasStatus(err, backrest.StatusFileMissing) {
+			return data, err
+		}
+	}
+	return nil, fmt.Errorf("%s: %w", name, backup.ErrNotFound)
 }
+
+// noSpacePattern matches how file systems and object stores report that they are full.
+var noSpacePattern = regexp.MustCompile(`No space left on device|Disk quota exceeded|QuotaExceeded|StorageFull|failed with 507`)
 
 // WriteFile implements backup.Repository.
 func (r *repository) WriteFile(ctx context.Context, name string, data []byte) error {
@@ -57,40 +72,87 @@ func (r *repository) WriteFile(ctx context.Context, name string, data []byte) er
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return r.withTempDir(func(dir string) error {
-		file := filepath.Join(dir, "files", name)
-		if err := writeNewFile(file, data); err != nil {
+	names := []string{name}
+	if r.keepsCopies() {
+		switch _, err := r.request(ctx, "repo-get", "--raw", filesDir+name+copySuffix); {
+		case err == nil:
+			names = []string{name, name + copySuffix}
+		case backrest.HasStatus(err, backrest.StatusFileMissing):
+			names = []string{name + copySuffix, name}
+		default:
 			return err
 		}
-		unencrypted := []string{"--stanza=" + filesStanza, "--repo1-cipher-type=none", "--lock-path=" + dir}
-		push := func() error {
-			_, err := r.request(ctx, append([]string{"archive-push", file}, unencrypted...)...)
+	}
+	for _, name := range names {
+		err := r.withTempDir(func(dir string) error { return r.pushFile(ctx, dir, name, data) })
+		if err != nil && noSpacePattern.MatchString(err.Error()) {
+			return fmt.Errorf("%w: %w", backup.ErrFull, err)
+		}
+		if err != nil {
 			return err
 		}
-		// A failed push would not tell a missing stanza from an unreachable repository.
-		_, err := r.request(ctx, "repo-get", "--raw", "archive/"+filesStanza+"/archive.info")
-		if !backrest.HasStatus(err, backrest.StatusFileMissing) {
-			if err != nil {
-				return err
-			}
-			return push()
+	}
+	return nil
+}
+
+// pushFile stores one file. dir is a temporary directory.
+func (r *repository) pushFile(ctx context.Context, dir, name string, data []byte) error {
+	file := filepath.Join(dir, "files", name)
+	if err := writeNewFile(file, data); err != nil {
+		return err
+	}
+	push := func() error {
+		_, err := r.request(ctx, append([]string{"archive-push", file}, filesStanzaOptions(dir)...)...)
+		if err == nil {
+			return nil
 		}
-		if err := writeControlFile(dir, placeholderControlFile()); err != nil {
-			return err
-		}
-		_, err = r.request(ctx, append([]string{"stanza-create", "--no-online", "--pg1-path=" + dir}, unencrypted...)...)
-		// The creation fails if another member creates the stanza at the same time, which serves as well.
-		if pushErr := push(); pushErr == nil || err == nil {
-			return pushErr
+		if _, cause, found := strings.Cut(err.Error(), "repo1: "); found { // What precedes it would suggest that WAL is concerned.
+			return errors.New(cause)
 		}
 		return err
-	})
+	}
+	// A failed push would not tell a missing stanza from an unreachable repository.
+	_, err := r.request(ctx, "repo-get", "--raw", "archive/"+filesStanza+"/archive.info")
+	if !backrest.HasStatus(err, backrest.StatusFileMissing) {
+		if err != nil {
+			return err
+		}
+		return push()
+	}
+	// The stanza's other half would prevent its creation, if only the archive was deleted.
+	if _, err := r.request(ctx, "repo-rm", "--recurse", "backup/"+filesStanza); err != nil {
+		return err
+	}
+	err = r.createPlaceholderStanza(ctx, dir)
+	// The creation fails if another member creates the stanza at the same time, which serves as well.
+	if pushErr := push(); pushErr == nil || err == nil {
+		return pushErr
+	}
+	return err
+}
+
+func filesStanzaOptions(lockDir string) []string {
+	return []string{"--stanza=" + filesStanza, "--repo1-cipher-type=none", "--lock-path=" + lockDir}
+}
+
+// createPlaceholderStanza creates the stanza that belongs to no server. dir is a temporary directory.
+func (r *repository) createPlaceholderStanza(ctx context.Context, dir string, options ...string) error {
+	if err := writeControlFile(dir, placeholderControlFile()); err != nil {
+		return err
+	}
+	_, err := r.request(ctx, slices.Concat([]string{"stanza-create", "--no-online", "--pg1-path=" + dir}, filesStanzaOptions(dir), options)...)
+	return err
 }
 
 // RemoveFile implements backup.Repository.
 func (r *repository) RemoveFile(ctx context.Context, name string) error {
 	if err := checkFileName(name); err != nil {
 		return err
+	}
+	if r.keepsCopies() {
+		if _, err := r.request(ctx, "repo-rm", filesDir+name+copySuffix); err != nil {
+			return err
+		}
 	}
 	if _, err := r.request(ctx, "repo-rm", filesDir+name); err != nil {
 		return err

@@ -18,8 +18,8 @@ const (
 )
 
 // readInfo returns a stanza that has at least one database, or backup.ErrNotFound.
-func (r *repository) readInfo(ctx context.Context, options ...string) (backrest.Stanza, error) {
-	out, err := r.request(ctx, append([]string{"info", stanzaOption, "--output=json"}, options...)...)
+func (r *repository) readInfo(ctx context.Context) (backrest.Stanza, error) {
+	out, err := r.request(ctx, "info", stanzaOption, "--output=json")
 	if err != nil {
 		return backrest.Stanza{}, err
 	}
@@ -35,10 +35,11 @@ func (r *repository) readInfo(ctx context.Context, options ...string) (backrest.
 	// Which error a wrong key causes depends on whether its result happens to have valid padding.
 	isGarbled := strings.HasPrefix(status.Message, "[CryptoError] unable to load info file") ||
 		strings.HasPrefix(status.Message, "[FormatError] unable to load info file")
+	lacksArchive := strings.HasPrefix(status.Message, "[FileMissingError] unable to load info file")
 	switch {
 	case isReadable && len(info.Databases) > 0:
 		return info, nil
-	case status.Code == infoNoStanza || status.Code == infoEmptyStanza:
+	case status.Code == infoNoStanza || status.Code == infoEmptyStanza || lacksArchive:
 		return backrest.Stanza{}, fmt.Errorf("the stanza %s: %w", stanza, backup.ErrNotFound)
 	case isGarbled:
 		return backrest.Stanza{}, backup.ErrWrongKey

@@ -241,7 +241,7 @@ func TestExpireAndVerify(t *testing.T) {
 			r.Errorf("FetchWAL of a damaged segment: %v", err)
 		}
 		r.damage(archiveRoot, want[0]+"-")
-		wantDamage(r.systemID() + want[0])
+		wantDamage(second.Label, secondDiff.Label, r.systemID()+want[0], r.systemID()+middle)
 	})
 }
 

@@ -49,23 +49,20 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 // tablespaceOptions maps every tablespace of the backup. pgBackRest would otherwise restore it to its original directory, which
 // the member's server uses.
 func (r *repository) tablespaceOptions(ctx context.Context, o backup.RestoreOptions) ([]string, error) {
-	// Only this form of the command lists tablespaces, and it does not report a missing backup in a useful way.
-	info, err := r.readInfo(ctx, "--set="+o.Label)
+	oids, err := r.readTablespaces(ctx, o.Label)
 	if err != nil {
 		return nil, err
 	}
 	var args []string
-	for _, b := range info.Backups {
-		for _, t := range b.Tablespaces {
-			dir, isMapped := o.Tablespaces[t.OID]
-			if !isMapped {
-				dir = filepath.Join(o.TablespaceDir, fmt.Sprint(t.OID))
-			}
-			if !filepath.IsAbs(dir) {
-				return nil, fmt.Errorf("the backup has the tablespace %q: set TablespaceDir to an absolute path", t.Name)
-			}
-			args = append(args, fmt.Sprintf("--tablespace-map=%d=%s", t.OID, dir))
+	for _, oid := range oids {
+		dir, isMapped := o.Tablespaces[oid]
+		if !isMapped {
+			dir = filepath.Join(o.TablespaceDir, fmt.Sprint(oid))
 		}
+		if !filepath.IsAbs(dir) {
+			return nil, fmt.Errorf("the backup has the tablespace %d: set TablespaceDir to an absolute path", oid)
+		}
+		args = append(args, fmt.Sprintf("--tablespace-map=%d=%s", oid, dir))
 	}
 	return args, nil
 }

@@ -1,6 +1,7 @@
 package pgbackrest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
-// Verify implements backup.Repository. The command exits with status 0 whatever it finds, so its output is parsed.
+// Verify implements backup.Repository.
 func (r *repository) Verify(ctx context.Context) ([]backup.Damage, error) {
 	info, err := r.readInfo(ctx)
 	if err != nil {
@@ -25,21 +26,68 @@ func (r *repository) Verify(ctx context.Context) ([]backup.Damage, error) {
 		return info.Describe(b).BlockIncremental && r.CheckBlockIncremental() != nil
 	}
 	info.Backups = slices.DeleteFunc(info.Backups, isUnreadable)
+	damage, err := r.runVerify(ctx, info)
+	if !backrest.HasStatus(err, backrest.StatusFormatError, backrest.StatusCryptoError) {
+		return damage, err
+	}
+	// The command aborts if it cannot read the segment size from the first segment of an archive.
+	if damage, err := r.verifyWithLeadingSegment(ctx, info); err == nil {
+		return damage, nil
+	}
+	if damage := r.verifyFirstSegments(ctx, info); len(damage) > 0 {
+		return damage, nil
+	}
+	return nil, err
+}
+
+// runVerify runs the command verify. That exits with status 0 whatever it finds, so its output is parsed.
+func (r *repository) runVerify(ctx context.Context, info backrest.Stanza) ([]backup.Damage, error) {
+	manifests, err := r.listManifests(ctx)
+	if err != nil {
+		return nil, err
+	}
 	v := verification{info: info, statuses: map[string]string{}, details: map[string]string{}}
+	for _, b := range info.Backups {
+		if manifests.stateOf(b.Label) == backup.ManifestMissing { // The command skips a backup whose directory is gone.
+			v.statuses[b.Label] = "manifest missing"
+		}
+	}
 	// By default, a worker waits 15 seconds before it reads a damaged file for the third time.
 	args := []string{"verify", stanzaOption, "--output=text", "--verbose", "--log-level-console=info", "--job-retry-interval=1"}
 	_, err = r.execute(ctx, backrest.Invocation{Args: args, LowPriority: true, OnLine: func(line string) {
 		v.parse(line, r.config.location.secrets)
 	}})
-	if backrest.HasStatus(err, backrest.StatusFormatError, backrest.StatusCryptoError) {
-		if damage := r.verifyFirstSegments(ctx, info); len(damage) > 0 {
-			return damage, nil
-		}
-	}
 	if err != nil {
 		return nil, err
 	}
 	return v.result()
+}
+
+// leadingSegment precedes all segments, and no recovery asks for it, because there is no timeline 0.
+const leadingSegment = "000000000000000000000000"
+
+// verifyWithLeadingSegment runs verify while a copy of the last segment of the current archive is also its first one.
+func (r *repository) verifyWithLeadingSegment(ctx context.Context, info backrest.Stanza) ([]backup.Damage, error) {
+	current := info.CurrentDatabase()
+	archive := archiveRoot + "/" + current.ArchiveDir()
+	files, err := r.list(ctx, archive)
+	files = slices.DeleteFunc(files, func(f storedFile) bool { return !segmentPattern.MatchString(f.name()) })
+	if len(files) == 0 {
+		return nil, cmp.Or(err, backup.ErrNotFound)
+	}
+	defer func() { _, _ = r.request(ctx, "repo-rm", "--recurse", archive+"/"+leadingSegment[:16]) }() // So does the next expiry.
+	err = r.withTempDir(func(dir string) error {
+		file := filepath.Join(dir, leadingSegment)
+		if err := r.FetchWAL(ctx, current.SystemID.String(), files[len(files)-1].name()[:segmentNameLength], file); err != nil {
+			return err
+		}
+		_, err := r.request(ctx, "archive-push", stanzaOption, file)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r.runVerify(ctx, info)
 }
 
 var (
