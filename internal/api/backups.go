@@ -55,16 +55,20 @@ type EnableBackupsResult struct {
 
 // BackupJobRequest is the body of POST /backup-jobs.
 type BackupJobRequest struct {
-	// Kind is "backup" or "restore test".
+	// Kind is "backup", "expiry" or "restore test".
 	Kind backup.JobKind `json:"kind"`
 	// Full requests a backup that depends on no other.
 	Full bool `json:"full,omitempty"`
+	// Oldest makes an expiry remove the oldest full backup and its dependents, even if the retention period needs them.
+	Oldest bool `json:"oldest,omitempty"`
 }
 
 // BackupJobResult is the response to POST /backup-jobs. The field for the kind of the job is set.
 type BackupJobResult struct {
 	Backup *backup.Backup `json:"backup,omitempty"`
 	Test   *backup.Test   `json:"test,omitempty"`
+	// Expired holds the labels of the backups that an expiry has removed.
+	Expired []string `json:"expired,omitempty"`
 }
 
 // BackupKey is the response to POST /backup-key.

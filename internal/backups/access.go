@@ -85,8 +85,7 @@ func (a access) Flush(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait until the WAL up to %v is archived: %w; the PostgreSQL log has the error of archive_command",
-				mark.LSN, ctx.Err())
+			return fmt.Errorf("wait until the WAL up to %v is archived: %w; `pgregent check` shows the cause", mark.LSN, ctx.Err())
 		case <-tick.C:
 		}
 	}
@@ -115,7 +114,7 @@ func (a access) lockManifest(ctx context.Context) (unlock func(), err error) {
 }
 
 // updateManifest applies change to the manifest, and writes it if it differs. If the stored one is lost, a fallback that is
-// not nil takes its place.
+// not nil takes its place. If only the write fails, it returns the changed manifest, and an error that wraps errNotWritable.
 func (a access) updateManifest(ctx context.Context, repo backup.Repository, s protected.Backups, fallback *Manifest,
 	change func(*Manifest) error) (Manifest, error) {
 	unlock, err := a.lockManifest(ctx)
@@ -130,7 +129,7 @@ func (a access) updateManifest(ctx context.Context, repo backup.Repository, s pr
 		// Only a repository that the key opens has merely lost its manifest. One that is not mounted, for example, must not
 		// be created again on the local disk.
 		if _, catalogErr := repo.Catalog(ctx); catalogErr != nil {
-			return Manifest{}, fmt.Errorf("%w; check that the repository is mounted, or run `pgregent backup enable` to create it again", err)
+			return Manifest{}, asEmptied(catalogErr)
 		}
 		a.Log.Warn("replacing the manifest of the backup repository", "error", err)
 		next = *fallback

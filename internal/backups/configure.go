@@ -227,7 +227,11 @@ func (m *Manager) checkContent(ctx context.Context, repo backup.Repository, next
 	catalog, err := repo.Catalog(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound):
-		return Manifest{}, nil, nil
+		if before.Backups != nil && before.Backups.Location.URL == next.Location.URL {
+			warnings = []string{"the repository has nothing that can be restored, and is created again; if its file system is " +
+				"only not mounted, abort and mount it"}
+		}
+		return Manifest{}, warnings, nil // The scheduler creates the repository for a manifest without a branch.
 	case errors.Is(err, backup.ErrWrongKey):
 		return manifest, nil, refuse("the repository is in use with another key; if it is this cluster's, give its key; otherwise, %s",
 			otherRepository)

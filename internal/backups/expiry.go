@@ -1,9 +1,11 @@
 package backups
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/protected"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -52,6 +54,39 @@ func (inv *inventory) expired(p backup.Policy) (labels []string) {
 		}
 	}
 	return labels
+}
+
+// oldest returns the labels of the oldest full backup and its dependents, and reports whether one of the other backups has passed
+// a restore test. It refuses unless the end of the archive can be reached from one of the others.
+func (inv *inventory) oldest() (labels []string, isTested bool, err error) {
+	for _, b := range inv.catalog.Backups {
+		if len(labels) == 0 || b.Base == labels[0] {
+			labels = append(labels, b.Label)
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(inv.reachingEnd(inv.current)), func(b backup.Backup) bool {
+		return slices.Contains(labels, b.Label)
+	})
+	if len(others) == 0 {
+		return nil, false, refuse("no other usable backup would remain; add space, or run `pgregent backup enable` with another repository")
+	}
+	return labels, slices.ContainsFunc(others, inv.hasPassedTest), nil
+}
+
+// prepareExpiry selects the backups for an expiry that an operator has requested, or refuses it.
+func (s *scheduler) prepareExpiry(ctx context.Context, settings protected.Settings, job *due) (err error) {
+	if s.inventory.manifest.Settings.Generation > settings.Generation {
+		return errSettingsChanged
+	}
+	if reader := s.findReader(ctx, settings); reader != "" {
+		return refuse("a restore may need the backups: %s", reader)
+	}
+	if job.oldest {
+		job.labels, _, err = s.inventory.oldest()
+	} else if !s.trigger.hasBacklog {
+		job.labels = s.inventory.expired(settings.Backups.Policy.WithDefaults())
+	}
+	return err
 }
 
 func (b KeptBranch) endedBefore(t time.Time) bool { return !b.EndedAt.IsZero() && b.EndedAt.Before(t) }

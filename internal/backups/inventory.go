@@ -20,8 +20,9 @@ type inventory struct {
 	kept    []*lineage     // oldest first
 	entries []backup.Entry // oldest first
 
-	// lenient is the same inventory, except that it accepts the backups that have failed a restore test or have bad pages.
-	// If the database itself is corrupt, or the test query is wrong, there are no others. Its own field lenient is nil.
+	// lenient is the same inventory, except that it accepts the backups that have failed a restore test, have bad pages,
+	// or have only the copy of their manifest. If the database itself is corrupt, or the test query is wrong, there are no
+	// others. Its own field lenient is nil.
 	lenient *inventory
 
 	// historyFiles holds the history files in the current archive that a survey has fetched.
@@ -99,11 +100,17 @@ func (inv *inventory) flawOf(b backup.Backup) string {
 	if i := slices.IndexFunc(inv.manifest.Damage, func(d backup.Damage) bool { return d.Label == b.Label }); i >= 0 {
 		return "is damaged: " + inv.manifest.Damage[i].Detail
 	}
+	if b.Manifest == backup.ManifestMissing {
+		return "is damaged: its manifest is missing"
+	}
 	if isLenient := inv.lenient == nil; isLenient {
 		return ""
 	}
 	if failure := inv.manifest.Verdicts[b.Label].Failure; failure != "" {
 		return "failed its restore test: " + failure
+	}
+	if b.Manifest == backup.ManifestCopyOnly {
+		return "is damaged: only the copy of its manifest is left"
 	}
 	if b.HasBadPages {
 		return "contains pages with a wrong checksum"
@@ -145,6 +152,7 @@ func (inv *inventory) status() backup.Status {
 	return backup.Status{
 		Backups:    inv.entries,
 		Ranges:     inv.ranges(),
+		Space:      inv.catalog.Space,
 		ArchivedAt: inv.current.archivedAt,
 		Defects:    inv.defects(),
 		LastTest:   inv.manifest.LastTest,

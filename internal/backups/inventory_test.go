@@ -308,7 +308,7 @@ func TestRecordTest(t *testing.T) {
 			w := newWorld(t)
 			b := w.backUp(true)
 			result := c.result(b, w.flush().LSN)
-			result.Test.Label, result.Test.StartedAt = b.Label, w.now
+			result.Test.Label, result.Test.EndedAt = b.Label, w.now
 			recovery, err := w.plan(backup.Target{})
 			require.NoError(t, err)
 

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -18,6 +19,7 @@ type job struct {
 	access
 	due
 	settings  protected.Settings
+	inventory *inventory // as of the start of the job
 	surveyor  *surveyor
 	localTest testFunc
 	progress  func(step string)
@@ -28,7 +30,7 @@ func (j job) run(ctx context.Context) (o outcome) {
 	case backup.JobBackup:
 		o.Backup, o.err = j.backUp(ctx)
 	case backup.JobExpiry:
-		o.err = j.expire(ctx)
+		o.Expired, o.err = j.labels, j.expire(ctx)
 	case backup.JobTest:
 		o.Test, o.err = j.test(ctx)
 	}
@@ -44,12 +46,19 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 	}
 	b, from, err := j.copyFiles(ctx, options)
 	if err != nil {
+		// The files of a backup that has filled the repository would keep the archiver from writing. After the term, they are
+		// left alone, because they cannot be told from those of the next leader's backup.
+		if ctx.Err() == nil {
+			if err := j.surveyor.repo.Expire(ctx, nil); err != nil {
+				j.Log.Warn("failed to remove the files of a failed backup", "error", err)
+			}
+		}
 		return nil, err
 	}
 	j.Log.Info("backup complete", "label", b.Label, "from", from, "size", b.Size, "stored_size", b.StoredSize)
 
 	// No time can be restored from the backup until a later commit is archived, which may be never if the cluster is idle.
-	j.progress("archiving the latest WAL")
+	j.progress(flushStep)
 	select {
 	case <-time.After(min(time.Until(b.StoppedAt), 2*time.Second) + time.Millisecond):
 	case <-ctx.Done():
@@ -91,7 +100,31 @@ func usableStandbys(r *api.Report) []cluster.Member {
 	return append(async, sync...)
 }
 
+// verifyOtherBackups refuses to remove the oldest backup unless another one has passed a restore test or is intact. A restore
+// test itself cannot run in a full repository.
+func (j job) verifyOtherBackups(ctx context.Context) error {
+	_, isTested, err := j.inventory.oldest()
+	if isTested || err != nil {
+		return err
+	}
+	j.progress("verifying the other backups, none of which has passed a restore test")
+	m := j.inventory.manifest
+	if m.Damage, err = j.surveyor.repo.Verify(ctx); err != nil {
+		return fmt.Errorf("verify the repository: %w", err)
+	}
+	verified, err := newInventory(m, j.inventory.catalog, j.inventory.archivedUntil)
+	if err == nil {
+		_, _, err = verified.oldest()
+	}
+	return err
+}
+
 func (j job) expire(ctx context.Context) error {
+	if j.oldest {
+		if err := j.verifyOtherBackups(ctx); err != nil {
+			return err
+		}
+	}
 	if err := j.surveyor.repo.Expire(ctx, j.labels); err != nil {
 		return err
 	}
@@ -105,5 +138,8 @@ func (j job) expire(ctx context.Context) error {
 		}
 		return err
 	})
+	if errors.Is(err, errNotWritable) {
+		return nil // The next expiry prunes the manifest.
+	}
 	return err
 }

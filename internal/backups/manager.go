@@ -27,6 +27,7 @@ const (
 	repositoryTimeout = 5 * time.Minute
 	// flushTimeout limits the wait for PostgreSQL's archiver, which pauses for a minute after a failure.
 	flushTimeout = 2 * time.Minute
+	flushStep    = "archiving the latest WAL, for at most 2 minutes"
 )
 
 // ErrNotEnabled is the error of a request that needs backups to be enabled. It wraps api.ErrRejected.
@@ -329,15 +330,15 @@ func (m *Manager) Refresh(ctx context.Context) {
 	}
 }
 
-// RunJob runs a backup or a restore test after the job in progress, and returns its result. The member must be the primary.
+// RunJob runs a job after the one in progress, and returns its result. The member must be the primary.
 // If ctx is done first, a job that has begun continues.
 func (m *Manager) RunJob(ctx context.Context, q api.BackupJobRequest) (api.BackupJobResult, error) {
 	s, _ := m.Settings.Current()
 	leader := m.leader.Load()
 	var err error
 	switch {
-	case q.Kind != backup.JobBackup && q.Kind != backup.JobTest:
-		err = invalid("kind: expected %q or %q", backup.JobBackup, backup.JobTest)
+	case q.Kind != backup.JobBackup && q.Kind != backup.JobExpiry && q.Kind != backup.JobTest:
+		err = invalid("kind: expected %q, %q or %q", backup.JobBackup, backup.JobExpiry, backup.JobTest)
 	case s.Backups == nil:
 		err = ErrNotEnabled
 	case s.Backups.ReadOnly:
@@ -345,7 +346,7 @@ func (m *Manager) RunJob(ctx context.Context, q api.BackupJobRequest) (api.Backu
 	case leader == nil:
 		err = errNotPrimary
 	default:
-		return leader.request(ctx, due{kind: q.Kind, full: q.Full, retest: true, reason: "requested by an operator"})
+		return leader.request(ctx, due{kind: q.Kind, full: q.Full, oldest: q.Oldest, retest: true, reason: "requested by an operator"})
 	}
 	return api.BackupJobResult{}, err
 }

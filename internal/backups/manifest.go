@@ -195,6 +195,9 @@ func ReadManifest(ctx context.Context, repo backup.Repository, key string) (m Ma
 	if err = manifestFormat.Unmarshal(data, &m); err != nil && !errors.Is(err, versioned.ErrUnsupported) {
 		return Manifest{}, fmt.Errorf("%w: %w", errDamagedManifest, err)
 	}
+	if test := m.LastTest; test != nil && test.EndedAt.IsZero() { // Older manifests lack the field.
+		test.EndedAt = test.StartedAt
+	}
 	return m, err
 }
 
@@ -211,7 +214,7 @@ func writeManifest(ctx context.Context, repo backup.Repository, key string, m Ma
 		data = aead.Seal([]byte(sealedPrefix), nil, data, nil)
 	}
 	if err := repo.WriteFile(ctx, manifestFile, data); err != nil {
-		return fmt.Errorf("write the repository's manifest: %w", err)
+		return fmt.Errorf("%w: %w", errNotWritable, err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ type testFunc func(ctx context.Context, q api.RestoreTestRequest, progress func(
 // about the backup.
 func (j job) test(ctx context.Context) (*backup.Test, error) {
 	j.surveyor.forgetHistoryFiles()
-	j.progress("archiving the latest WAL")
+	j.progress(flushStep)
 	if err := j.Flush(ctx); err != nil {
 		return nil, err
 	}
@@ -39,6 +39,7 @@ func (j job) test(ctx context.Context) (*backup.Test, error) {
 	if err != nil {
 		return nil, err
 	}
+	result.Test.EndedAt = time.Now()
 
 	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
@@ -75,7 +76,11 @@ func (j job) planTest(ctx context.Context) (backup.Recovery, error) {
 	if err != nil {
 		return backup.Recovery{}, err
 	}
-	return j.surveyor.planRecovery(ctx, inv, backup.Target{})
+	recovery, err := j.surveyor.planRecovery(ctx, inv, backup.Target{})
+	if newest, _ := last(inv.entries); err != nil && newest.Unusable != "" {
+		err = fmt.Errorf("backup %s is not usable because %s: %w", newest.Label, newest.Unusable, err)
+	}
+	return recovery, err
 }
 
 // runTestSomewhere runs a test on the first standby that accepts it, or else on the primary.
@@ -114,7 +119,7 @@ func (m *Manifest) recordTest(c backup.Catalog, r backup.Recovery, result api.Re
 	case result.Error != "":
 		return false, nil
 	default:
-		m.setVerdict(test.Label, Verdict{PassedAt: test.StartedAt})
+		m.setVerdict(test.Label, Verdict{PassedAt: test.EndedAt})
 		if m.Verdicts[r.Backup.Base].Failure != "" {
 			delete(m.Verdicts, r.Backup.Base)
 		}

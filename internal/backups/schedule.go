@@ -15,6 +15,8 @@ type due struct {
 	reason string
 	full   bool     // for a backup
 	labels []string // for an expiry
+	// oldest makes an expiry remove the oldest full backup, even if the retention period needs it.
+	oldest bool
 	// retest makes a test restore the newest backup even if that has failed an earlier test.
 	retest bool
 }

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,12 @@ const (
 
 	// backlogTimeout is how long a new leader may take to archive the WAL of its predecessor before that counts as a gap.
 	backlogTimeout = time.Minute
+
+	// archiverStallTimeout is how long a segment may wait for the archiver before the leader looks for the cause.
+	archiverStallTimeout = 5 * time.Second
+	// minListingTimeout is how long the listing of a repository may take before the status says that it does not respond. A
+	// repository that was slow the last time gets longer.
+	minListingTimeout = 10 * time.Second
 
 	minObserveBackoff            = time.Second
 	minJobBackoff, maxJobBackoff = 15 * time.Second, time.Hour
@@ -93,6 +100,8 @@ type scheduler struct {
 	stopped   chan struct{} // closed when run has returned
 	published atomic.Pointer[backup.Status]
 	progress  atomic.Pointer[string] // of the running job
+	// listingOverdueAt is nil unless the repository is being listed.
+	listingOverdueAt atomic.Pointer[time.Time]
 
 	// Only run uses the remaining fields. A job may also read surveyor, which does not change once it is set.
 	surveyor   *surveyor
@@ -102,10 +111,16 @@ type scheduler struct {
 	inventory    *inventory // of the last observation that has read the catalog, or nil
 	observedAt   time.Time
 	observeErr   error // why the last observation has failed or is incomplete
+	writeErr     error // why it could not write to a repository that it has read
 	isComplete   bool  // the last observation has read the catalog
 	trigger      trigger
 	attemptedAt  time.Time
 	observeRetry backoff
+	listingTime  time.Duration // of the last listing that has succeeded
+
+	// The archiver has had work, and has stayed at archived, since archivedAt.
+	archived   wal.LSN
+	archivedAt time.Time
 
 	running    *runningJob
 	jobRetries map[backup.JobKind]*backoff
@@ -114,7 +129,8 @@ type scheduler struct {
 	storedAt   time.Time
 	storeRetry backoff
 
-	postponedExpiry *backup.Postponement // nil unless an expiry waits for a restore
+	postponedExpiry     *backup.Postponement // nil unless an expiry waits for a restore
+	hasExpiredWhileFull bool                 // an expiry has run since the repository became full
 }
 
 // trigger holds the facts whose change makes the scheduler observe the repository at once.
@@ -123,6 +139,7 @@ type trigger struct {
 	configVersion uint64
 	isArchiving   bool
 	hasBacklog    bool
+	isStalled     bool // the archiver makes no progress
 }
 
 // request is an operator's request for a job.
@@ -146,6 +163,9 @@ type runningJob struct {
 	backup.Job
 	finished  chan outcome
 	requester chan outcome // nil for a scheduled job
+	cancel    context.CancelFunc
+	// isObsolete reports that the job was canceled because the repository was emptied, so that its failure means nothing.
+	isObsolete bool
 }
 
 // backoff spaces out the attempts after a failure. The zero value allows one at once.
@@ -168,7 +188,7 @@ func newScheduler(a access, t term, localTest testFunc) *scheduler {
 	// Until the first observation, the predecessor's status is the best there is. It is only displayed.
 	s.stored = a.Member.Report().Cluster.Backups.Status
 	s.stored.Running = nil
-	s.published.Store(new(s.stored))
+	s.published.Store(new(s.stored.AsUnconfirmed()))
 	return s
 }
 
@@ -182,6 +202,11 @@ func (s *scheduler) status() backup.Status {
 	if progress := s.progress.Load(); status.Running != nil && progress != nil {
 		status.Running = new(*status.Running)
 		status.Running.Progress = *progress
+	}
+	if at := s.listingOverdueAt.Load(); at != nil && time.Now().After(*at) && status.Fault == "" {
+		status = status.AsUnconfirmed()
+		status.Fault = backup.FaultUnreachable
+		status.RepositoryError = "the repository does not respond"
 	}
 	return status
 }
@@ -224,6 +249,7 @@ func (s *scheduler) run(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for ctx.Err() == nil {
+		s.trackArchiver()
 		if s.isObservationDue() {
 			s.observe(ctx)
 		}
@@ -281,16 +307,29 @@ func (s *scheduler) currentTrigger() trigger {
 	}
 	isBacklogArchived := s.term.timeline == 1 || r.Cluster.Status.Archive.Timeline == s.term.timeline
 	t.hasBacklog = !isBacklogArchived && time.Since(s.startedAt) < backlogTimeout
+	t.isStalled = !s.archivedAt.IsZero() && time.Since(s.archivedAt) > archiverStallTimeout
 	return t
+}
+
+func (s *scheduler) trackArchiver() {
+	server := s.Member.Report().Server
+	switch isPending := server.Archived != 0 && server.Archived+wal.LSN(server.Control.WALSegmentSize) <= server.Current; {
+	case !server.Responding:
+	case !isPending:
+		s.archivedAt = time.Time{}
+	case server.Archived != s.archived || s.archivedAt.IsZero():
+		s.archived = server.Archived
+		s.archivedAt = time.Now()
+	}
 }
 
 func (s *scheduler) isObservationDue() bool {
 	switch {
 	case s.currentTrigger() != s.trigger:
 		return true
-	case !s.isComplete:
+	case !s.isComplete, s.writeErr != nil:
 		return s.observeRetry.isOver()
-	case s.observeErr != nil || s.Member.Report().Server.Archived != s.inventory.archivedUntil:
+	case s.observeErr != nil || s.trigger.isStalled || s.Member.Report().Server.Archived != s.inventory.archivedUntil:
 		return time.Since(s.attemptedAt) >= observeInterval
 	}
 	return time.Since(s.attemptedAt) >= idleObserveInterval
@@ -305,19 +344,82 @@ func (s *scheduler) observe(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
 	s.trigger = s.currentTrigger()
+	hadFault := s.fault() != nil
+	s.writeErr = nil
+	began := time.Now()
+	s.listingOverdueAt.Store(new(began.Add(max(minListingTimeout, 3*s.listingTime))))
 	inv, err := s.readRepository(call, settings)
-	if s.isComplete = err == nil; s.isComplete {
+	s.listingOverdueAt.Store(nil)
+	switch s.isComplete = err == nil; {
+	case s.isComplete:
+		s.listingTime = time.Since(began)
+		if s.writeErr == nil && !s.term.readOnly {
+			s.writeErr = testWrite(call, s.surveyor.repo, inv.catalog.Space, s.trigger.isStalled)
+		}
 		err = s.surveyor.complete(call, inv)
-		s.inventory, s.observedAt, s.observeRetry = inv, time.Now(), backoff{}
-	} else {
-		s.observeRetry.fail(minObserveBackoff, observeInterval)
-	}
-	if isNew := err != nil && s.observeErr == nil; isNew && ctx.Err() == nil {
-		s.Log.Warn("failed to read the backup repository", "error", err)
+		s.inventory, s.observedAt = inv, time.Now()
+	case errors.Is(err, errEmptied):
+		s.inventory, s.observedAt = nil, time.Now()
+		s.cancelObsoleteJob()
 	}
 	s.attemptedAt, s.observeErr = time.Now(), err
+
+	switch fault := s.fault(); {
+	case fault != nil:
+		s.observeRetry.fail(minObserveBackoff, observeInterval)
+		if !hadFault && ctx.Err() == nil {
+			s.Log.Warn("backup repository is unavailable", "fault", faultOf(fault), "error", fault)
+		}
+	case hadFault:
+		s.Log.Info("backup repository is available again")
+		s.observeRetry = backoff{}
+		s.hasExpiredWhileFull = false
+		for _, retry := range s.jobRetries { // The jobs that the fault has failed need not wait any longer.
+			retry.until = time.Time{}
+		}
+	}
 }
 
+// fault returns why the last observation could not list the repository or write to it, or nil.
+func (s *scheduler) fault() error {
+	if !s.isComplete {
+		return s.observeErr
+	}
+	return s.writeErr
+}
+
+// cancelObsoleteJob cancels a job that began before the repository was emptied. A backup would otherwise complete without its
+// first files, and replace the new list of backups with the one that it has read.
+func (s *scheduler) cancelObsoleteJob() {
+	if s.running != nil {
+		s.running.isObsolete = true
+		s.running.cancel()
+	}
+}
+
+// attach prepares the repository once in a term, and whenever `pgregent backup enable` has written a new manifest.
+func (s *scheduler) attach(ctx context.Context, m Manifest) error {
+	repo := s.surveyor.repo
+	switch isNew := m.Current.SystemID == ""; {
+	case isNew:
+		s.cancelObsoleteJob()
+		s.surveyor.forgetHistoryFiles()
+	case s.isAttached:
+		return nil
+	default:
+		if _, err := repo.Catalog(ctx); err != nil { // Attach would create an emptied repository again.
+			return asEmptied(err)
+		}
+	}
+	formerSystemID := s.Member.Report().Cluster.Upgrade.FormerSystemID(s.term.systemID)
+	if err := repo.Attach(ctx, s.term.systemID, formerSystemID); err != nil {
+		return fmt.Errorf("prepare the repository: %w", err)
+	}
+	s.isAttached = true
+	return nil
+}
+
+// readRepository also updates the manifest. If only that fails, it sets writeErr.
 func (s *scheduler) readRepository(ctx context.Context, settings protected.Settings) (*inventory, error) {
 	if s.term.takenOver {
 		return nil, errTakenOver
@@ -344,11 +446,8 @@ func (s *scheduler) readRepository(ctx context.Context, settings protected.Setti
 		fallback = &s.inventory.manifest
 	}
 	manifest, err := s.updateManifest(ctx, repo, *settings.Backups, fallback, func(m *Manifest) error {
-		if !s.isAttached {
-			if err := repo.Attach(ctx, s.term.systemID, r.Cluster.Upgrade.FormerSystemID(s.term.systemID)); err != nil {
-				return fmt.Errorf("prepare the repository: %w", err)
-			}
-			s.isAttached = true
+		if err := s.attach(ctx, *m); err != nil {
+			return err
 		}
 		m.Scope, m.Users = r.Scope, s.Users
 		if m.Settings.Generation <= settings.Generation {
@@ -359,7 +458,9 @@ func (s *scheduler) readRepository(ctx context.Context, settings protected.Setti
 	if errors.Is(err, errTakenOver) {
 		err = errors.Join(err, s.stopArchiving(ctx, *settings.Backups))
 	}
-	if err != nil {
+	if errors.Is(err, errNotWritable) {
+		s.writeErr = err
+	} else if err != nil {
 		return nil, err
 	}
 	archivedUntil := r.Server.Archived
@@ -400,9 +501,16 @@ func (s *scheduler) startNextJob(ctx context.Context) {
 	jobs := s.inventory.schedule(settings.Backups.Policy.WithDefaults())
 	if !slices.ContainsFunc(jobs, func(job due) bool { return job.kind == backup.JobExpiry }) {
 		s.postponedExpiry = nil
+		// The files of a backup that a failover has interrupted may be what fills the repository.
+		if errors.Is(s.writeErr, backup.ErrFull) && !s.hasExpiredWhileFull {
+			jobs = []due{{kind: backup.JobExpiry, reason: "the repository is full"}}
+		}
 	}
 	for _, job := range jobs {
 		if isDue := !job.at.After(time.Now()) && s.jobRetries[job.kind].isOver(); !isDue {
+			continue
+		}
+		if job.kind != backup.JobExpiry && s.writeErr != nil {
 			continue
 		}
 		if job.kind == backup.JobExpiry && (isInDoubt || s.postponeExpiry(ctx, settings)) {
@@ -427,6 +535,11 @@ func (s *scheduler) startRequestedJob(ctx context.Context, r request) {
 		err = errNotPrimary
 	case !s.isComplete:
 		err = s.observeErr
+	case err != nil:
+	case r.kind == backup.JobExpiry:
+		err = s.prepareExpiry(ctx, settings, &r.due)
+	default:
+		err = s.writeErr
 	}
 	if err != nil {
 		r.outcome <- outcome{err: err}
@@ -437,15 +550,17 @@ func (s *scheduler) startRequestedJob(ctx context.Context, r request) {
 }
 
 func (s *scheduler) startJob(ctx context.Context, settings protected.Settings, next due, requester chan outcome) {
-	running := &runningJob{finished: make(chan outcome, 1), requester: requester,
+	ctx, cancel := context.WithTimeout(ctx, max(minJobTimeout, settings.Backups.Policy.WithDefaults().FullInterval))
+	running := &runningJob{finished: make(chan outcome, 1), requester: requester, cancel: cancel,
 		Job: backup.Job{Kind: next.kind, Member: s.Member.Report().Name, Reason: next.reason, StartedAt: time.Now()}}
+	running.Deadline, _ = ctx.Deadline()
 	s.running = running
+	s.hasExpiredWhileFull = next.kind == backup.JobExpiry && s.writeErr != nil
 	s.progress.Store(nil)
 	s.Log.Info("backup job started", "job", next.kind, "reason", next.reason)
-	j := job{access: s.access, due: next, settings: settings, surveyor: s.surveyor, localTest: s.localTest,
+	j := job{access: s.access, due: next, settings: settings, inventory: s.inventory, surveyor: s.surveyor, localTest: s.localTest,
 		progress: func(step string) { s.progress.Store(&step) }}
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, max(minJobTimeout, settings.Backups.Policy.WithDefaults().FullInterval))
 		defer cancel()
 		running.finished <- j.run(ctx)
 	}()
@@ -460,6 +575,10 @@ func (s *scheduler) finishJob(ctx context.Context, o outcome) {
 	if ctx.Err() != nil && o.err != nil {
 		s.Log.Info("backup job canceled", "job", job.Kind, "reason", context.Cause(ctx))
 		o.err = fmt.Errorf("the %s was canceled, because %w", job.Kind, context.Cause(ctx))
+		return
+	}
+	if job.isObsolete {
+		o.err = fmt.Errorf("the %s was canceled, because the repository was emptied", job.Kind)
 		return
 	}
 	s.failures = slices.DeleteFunc(s.failures, func(j backup.Job) bool { return j.Kind == job.Kind })
@@ -504,6 +623,7 @@ func (s *scheduler) publish(ctx context.Context) {
 	status.Policy.TestQuery = backup.Query{} // It is a protected setting, and may reveal data.
 	unchanged := status
 	unchanged.ObservedAt = s.stored.ObservedAt
+	unchanged.Space = s.stored.Space
 	c := s.Member.Report().Cluster
 	isStored := c.Backups.Present || time.Since(s.storedAt) < observeInterval
 	isCurrent := bytes.Equal(cluster.EncodeBackups(unchanged), cluster.EncodeBackups(s.stored)) &&
@@ -526,19 +646,27 @@ func (s *scheduler) publish(ctx context.Context) {
 }
 
 func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status) {
-	if s.inventory != nil {
+	isEmptied := errors.Is(s.observeErr, errEmptied)
+	switch earlier := s.published.Load(); {
+	case isEmptied:
+		status.ObservedAt = s.observedAt
+	case s.inventory != nil:
 		status = s.inventory.status()
 		status.ObservedAt = s.observedAt
-	} else if predecessor := s.published.Load(); predecessor.Repository == withSettings(status, settings).Repository {
-		status = backup.Status{ObservedAt: predecessor.ObservedAt, Backups: predecessor.Backups, LastTest: predecessor.LastTest,
-			Untested: predecessor.Untested}
+	case earlier.Repository == withSettings(status, settings).Repository:
+		status = backup.Status{ObservedAt: earlier.ObservedAt, Backups: earlier.Backups, LastTest: earlier.LastTest,
+			Untested: earlier.Untested}
+	}
+	if !s.isComplete && !isEmptied {
+		status = status.AsUnconfirmed()
 	}
 	if s.trigger.hasBacklog {
 		status.Defects = slices.DeleteFunc(status.Defects, func(d backup.Defect) bool { return d.Kind == backup.DefectArchiveGap })
 		status.Untested = false
 	}
-	if s.observeErr != nil {
-		status.RepositoryError = s.observeErr.Error()
+	if err := cmp.Or(s.fault(), s.observeErr); err != nil {
+		status.Fault = faultOf(err)
+		status.RepositoryError = err.Error()
 	}
 	if s.running != nil {
 		status.Running = new(s.running.Job)

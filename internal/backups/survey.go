@@ -43,7 +43,7 @@ type commitSearch struct {
 func (s *surveyor) readInventory(ctx context.Context, m Manifest, archivedUntil wal.LSN) (*inventory, error) {
 	catalog, err := s.repo.Catalog(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list the repository: %w", err)
+		return nil, fmt.Errorf("list the repository: %w", asEmptied(err))
 	}
 	return newInventory(m, catalog, archivedUntil)
 }
