@@ -41,7 +41,7 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.code }} {{ $labels.member }}"
           description: >-
-            Writes or failover do not work. Run "pgregent check {{ $labels.scope }}" for the cause and the remedy.
+            Writes, failover or restores do not work. Run "pgregent check {{ $labels.scope }}" for the cause and the remedy.
 
       - alert: PgregentFinding
         # To accept a warning, add its code to the cluster's setting acknowledged_findings.
@@ -220,6 +220,33 @@ groups:
           description: >-
             Later commits cannot be restored, and WAL accumulates on {{ $labels.name }}. "pgregent check {{ $labels.scope }}"
             shows the cause, the restorable range, and how long it takes until pg_wal is full.
+
+      - alert: PgregentArchiverFallingBehind
+        expr: pgregent_archive_pending_bytes > 2^30
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $value | humanize1024 }}B of WAL wait to be archived"
+          description: >-
+            That WAL cannot be restored yet. "pgregent check {{ $labels.scope }}" shows the cause and the remedy.
+
+      - alert: PgregentBackupRepositoryFault
+        expr: group by (scope, fault) (pgregent_backup_repository_fault)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the backup repository is {{ $labels.fault }}"
+          description: >-
+            Nothing new is backed up. "pgregent check {{ $labels.scope }}" shows the error and the remedy.
+
+      - alert: PgregentBackupRepositoryFilling
+        expr: group by (scope) (pgregent_backup_repository_free_bytes / pgregent_backup_repository_size_bytes < 0.1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the backup repository has less than 10% of its space free"
+          description: >-
+            Add space, shorten the retention with "pgregent backup set", or run "pgregent backup expire --oldest".
 
       - alert: PgregentRestoreTestFailed
         expr: group by (scope) (pgregent_backup_test_passed == 0)

@@ -105,6 +105,22 @@ tests:
         expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
         exp_samples: [{labels: '{alertname="PgregentBackupArchiveBehind"}', value: 1}]
 
+  - name: the backup repository fills up, and WAL accumulates
+    interval: 1m
+    input_series:
+      - {series: 'pgregent_backup_repository_size_bytes{scope="orders",name="pg1"}', values: '100x40'}
+      - {series: 'pgregent_backup_repository_free_bytes{scope="orders",name="pg1"}', values: '20-1x20 0x20'}
+      - {series: 'pgregent_backup_repository_fault{scope="orders",name="pg1",fault="full"}', values: '_x20 1x20'}
+      - {series: 'pgregent_archive_pending_bytes{scope="orders",name="pg1"}', values: '0x20 0+500000000x20'}
+    promql_expr_test:
+      - {eval_time: 15m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 40m
+        expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="PgregentBackupRepositoryFilling"}', value: 1}
+          - {labels: '{alertname="PgregentBackupRepositoryFault"}', value: 1}
+          - {labels: '{alertname="PgregentArchiverFallingBehind"}', value: 1}
+
   - name: a restore test fails
     interval: 1m
     input_series:

@@ -20,13 +20,15 @@ const (
 	backupRequestTimeout = 5 * time.Minute
 	// backupJobTimeout is only a last resort, because the leader limits its jobs.
 	backupJobTimeout = 30 * 24 * time.Hour
+	// waitReportInterval is the longest time without a progress message.
+	waitReportInterval = 15 * time.Second
 	// newLeaderTimeout is how long a request is repeated while the leader says that it is not the primary yet.
 	newLeaderTimeout = 15 * time.Second
 )
 
 // Backups returns the state of the cluster's backups. The leader reads the repository for it, for at most 15 seconds. If the
 // leader does not respond, the result is the one that it last stored in the DCS, which has only the latest backups; see
-// [backup.Status.ObservedAt]. The field Repository is empty if backups are not enabled.
+// [backup.Status.Unconfirmed]. The field Repository is empty if backups are not enabled.
 func (c *Client) Backups(ctx context.Context) (backup.Status, error) {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
@@ -35,7 +37,7 @@ func (c *Client) Backups(ctx context.Context) (backup.Status, error) {
 	var status backup.Status
 	err = c.callBackups(ctx, s.Cluster, http.MethodGet, api.BackupsPath+"?fresh", nil, &status, time.Minute)
 	if errors.Is(err, ErrUnavailable) && ctx.Err() == nil && s.Backups.Present {
-		status = s.Backups.Status
+		status = s.Backups.AsUnconfirmed()
 		status.Running = nil
 		status.RepositoryError = err.Error()
 		return status, nil
@@ -139,13 +141,28 @@ func (c *Client) RunRestoreTest(ctx context.Context, o RestoreTestOptions) (back
 	return *cmp.Or(result.Test, &backup.Test{}), err
 }
 
+// ExpireBackupsOptions configures [Client.ExpireBackups].
+type ExpireBackupsOptions struct {
+	// Oldest removes the oldest full backup and its dependents, even if the retention period needs them.
+	Oldest   bool
+	Progress ProgressFunc
+}
+
+// ExpireBackups has the leader remove the backups and the WAL that the retention period does not need, and the remains of failed
+// backups. It returns the labels of the removed backups. It needs the admin role, but no free space in the repository. The error
+// wraps [ErrRejected] if no usable backup would remain, or if a restore may be reading the repository.
+func (c *Client) ExpireBackups(ctx context.Context, o ExpireBackupsOptions) ([]string, error) {
+	result, err := c.runBackupJob(ctx, api.BackupJobRequest{Kind: backup.JobExpiry, Oldest: o.Oldest}, o.Progress)
+	return result.Expired, err
+}
+
 func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progress ProgressFunc) (api.BackupJobResult, error) {
 	var result api.BackupJobResult
 	done := make(chan error, 1)
 	go func() {
 		done <- c.callBackupLeader(ctx, http.MethodPost, api.BackupJobsPath, q, &result, backupJobTimeout)
 	}()
-	reporter := jobReporter{progress: progress}
+	reporter := jobReporter{progress: progress, reportedAt: time.Now()}
 	tick := time.NewTicker(backupPollInterval)
 	defer tick.Stop()
 	for {
@@ -159,6 +176,7 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 			if status, err := c.leaderBackupStatus(ctx); err == nil {
 				reporter.report(status.Running)
 			}
+			reporter.reportWait("the leader to read the repository, for at most 5 minutes")
 		}
 	}
 }
@@ -166,22 +184,36 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 // jobReporter reports the beginning of each job, and its progress at most every few seconds.
 type jobReporter struct {
 	progress   ProgressFunc
+	running    *backup.Job
 	last       backup.Job
 	reportedAt time.Time
 }
 
 func (r *jobReporter) report(job *backup.Job) {
-	if job == nil {
+	if r.running = job; job == nil {
 		return
 	}
 	if !job.StartedAt.Equal(r.last.StartedAt) {
 		r.progress.report(Progress{Member: job.Member, Message: string(job.Kind) + " started: " + job.Reason})
-		r.last, r.reportedAt = backup.Job{StartedAt: job.StartedAt}, time.Time{}
+		r.last, r.reportedAt = backup.Job{StartedAt: job.StartedAt}, time.Now()
 	}
-	if isNew := job.Progress != "" && job.Progress != r.last.Progress; isNew && time.Since(r.reportedAt) > 3*time.Second {
+	isNew := job.Progress != "" && job.Progress != r.last.Progress
+	if isNew && (r.last.Progress == "" || time.Since(r.reportedAt) > 3*time.Second) {
 		r.progress.report(Progress{Member: job.Member, Message: job.Progress})
 		r.last, r.reportedAt = *job, time.Now()
 	}
+}
+
+// reportWait says what the caller waits for, if nothing has been reported for a while. That is the running job, or else what.
+func (r *jobReporter) reportWait(what string) {
+	if time.Since(r.reportedAt) < waitReportInterval {
+		return
+	}
+	if job := r.running; job != nil {
+		what = fmt.Sprintf("the %s on %s, until %s at the latest", job.Kind, job.Member, job.Deadline.Local().Format("2006-01-02 15:04 MST"))
+	}
+	r.progress.reportStep("waiting for " + what)
+	r.reportedAt = time.Now()
 }
 
 func (c *Client) enabledBackups(ctx context.Context) (status backup.Status, err error) {

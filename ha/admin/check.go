@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/check"
 	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -58,7 +61,22 @@ func (c *Client) Check(ctx context.Context, o CheckOptions) (health.CheckResult,
 	if err != nil {
 		return health.CheckResult{}, err
 	}
+	c.refreshBackupStatus(ctx, facts)
 	return o.evaluate(facts), nil
+}
+
+// refreshBackupStatus has the leader read the backup repository, which it otherwise does only every few minutes. If that takes
+// long, facts keeps the earlier state, whose age the result shows.
+func (c *Client) refreshBackupStatus(ctx context.Context, facts check.Facts) {
+	const timeout = 3 * time.Second
+	for _, m := range facts.Members {
+		if known := m.Diagnostics.Backups; known != nil && known.Repository != "" {
+			var fresh backup.Status
+			if c.callBackups(ctx, cluster.FromSnapshot(facts.Snapshot), http.MethodGet, api.BackupsPath+"?fresh", nil, &fresh, timeout) == nil {
+				*known = fresh
+			}
+		}
+	}
 }
 
 func (o CheckOptions) validate() error {

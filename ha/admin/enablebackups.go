@@ -106,7 +106,7 @@ func isRestartingNow(c cluster.Cluster) bool {
 func (c *Client) EnableBackups(ctx context.Context, o EnableBackupsOptions) (backup.Status, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
-	o.Progress.reportStep("checking the repository from all members")
+	o.Progress.reportStep("checking the repository from all members, for at most 3 minutes")
 	plan, err := c.PlanEnableBackups(ctx, o)
 	if err != nil {
 		return backup.Status{}, err
@@ -205,7 +205,7 @@ func (c *Client) restartForArchiving(ctx context.Context, o EnableBackupsOptions
 
 // awaitTestedBackup follows the leader's jobs until the cluster can be restored from a tested backup. It outlasts a failover.
 func (c *Client) awaitTestedBackup(ctx context.Context, progress ProgressFunc) (backup.Status, error) {
-	reporter := jobReporter{progress: progress}
+	reporter := jobReporter{progress: progress, reportedAt: time.Now()}
 	tick := time.NewTicker(backupPollInterval)
 	defer tick.Stop()
 	activeAt := time.Now()
@@ -221,6 +221,7 @@ func (c *Client) awaitTestedBackup(ctx context.Context, progress ProgressFunc) (
 		if status.Running != nil {
 			activeAt = time.Now()
 		}
+		reporter.reportWait(fmt.Sprintf("the next job, until %s at the latest; %v", activeAt.Add(backupStallTimeout).Format(time.TimeOnly), err))
 		if time.Since(activeAt) > backupStallTimeout {
 			return status, err
 		}

@@ -58,6 +58,7 @@ func (e *evaluation) checkBackups() *health.Backups {
 		e.checkDefects(s)
 		e.checkRetention(s)
 		e.checkPostponedExpiry(s)
+		e.checkRepositorySpace(s)
 	}
 	return describeBackups(s, e.At)
 }
@@ -81,25 +82,65 @@ func (e *evaluation) reportBackupsDisabled() {
 	}
 }
 
-// checkRepositoryAccess reports a state that is not current. It returns whether the state says enough to be judged.
+// isCurrent reports whether the repository was read recently. A time in the future would otherwise count as current forever.
+func isCurrent(s backup.Status, now time.Time) bool {
+	return !s.ObservedAt.IsZero() && now.Sub(s.ObservedAt).Abs() <= maxBackupStatusAge
+}
+
+const (
+	freeSpaceRemedy = "add space, shorten the retention with `pgregent backup set --retention`, or run `pgregent backup expire --oldest`"
+	orMoveRemedy    = ", or run `pgregent backup enable` with another repository"
+)
+
+// checkRepositoryAccess reports a fault of the repository, or a state that is not current. It returns whether the state says
+// enough to be judged.
 func (e *evaluation) checkRepositoryAccess(s backup.Status) (isKnown bool) {
-	// A time in the future would otherwise count as current forever.
-	isCurrent := !s.ObservedAt.IsZero() && e.At.Sub(s.ObservedAt).Abs() <= maxBackupStatusAge
+	detail := printable(s.RepositoryError)
 	switch {
+	case s.Fault == backup.FaultEmptied:
+		e.addFinding(Critical, codeRepositoryEmptied, "", "the backup repository is empty, so nothing can be restored or archived",
+			"if its file system is not mounted, mount it; otherwise run `pgregent backup enable` to create it again and take a backup")
+		return false
+	case s.Fault == backup.FaultDamaged:
+		e.addFinding(Critical, codeRepositoryDamaged, "", "the backup repository is damaged, so nothing can be restored: "+detail,
+			"put the damaged files back from a copy of the repository"+orMoveRemedy)
+		return false
+	case s.Fault == backup.FaultFull:
+		e.addFinding(Warning, codeRepositoryFull, "", "the backup repository is full, so nothing new is backed up", freeSpaceRemedy)
+	case s.Fault == backup.FaultNotWritable:
+		e.addFinding(Warning, codeRepositoryNotWritable, "", "the backup repository can only be read, so nothing new is backed up: "+detail,
+			"correct its permissions or mount options"+orMoveRemedy+" or other credentials")
 	case s.RepositoryError != "":
-		e.addFinding(Warning, codeRepositoryUnreachable, "",
-			"the leader cannot read the backup repository: "+printable(s.RepositoryError),
-			"repair the repository, its credentials or the network; until then, WAL may accumulate in pg_wal")
+		e.addFinding(Warning, codeRepositoryUnreachable, "", "the leader cannot read the backup repository: "+detail,
+			"repair the repository or the network"+orMoveRemedy+" or other credentials; until then, WAL may accumulate in pg_wal")
 		return !s.ObservedAt.IsZero()
 	case s.ObservedAt.IsZero():
 		e.addFinding(Unknown, codeBackupsUnknown, "", "the leader has not read the backup repository yet",
 			"run `pgregent check` again; if this remains, read the leader's log")
-	case !isCurrent:
+	case !isCurrent(s, e.At):
 		e.addFinding(Unknown, codeBackupsUnknown, "",
 			"the state of the backups is not current: it dates from "+formatUTC(s.ObservedAt),
 			"check that the leader runs pgregent with a backup tool, that the clocks agree, and read the leader's log")
 	}
-	return isCurrent
+	return isCurrent(s, e.At)
+}
+
+// checkRepositorySpace warns of a file system that is low by the thresholds for disks, or has no room for another full backup.
+// An expiry frees space only after that backup.
+func (e *evaluation) checkRepositorySpace(s backup.Status) {
+	var fullBackup int64
+	for _, b := range s.Backups {
+		if b.Base == "" {
+			fullBackup = b.StoredSize
+		}
+	}
+	free, size := uint64(max(s.Space.Free, 0)), uint64(max(s.Space.Size, 0))
+	isLow := free < size/100*e.options.MinFreePercent && free < e.options.MinFreeBytes
+	lacksRoom := s.Space.Free < fullBackup && !isRunning(s, backup.JobBackup)
+	if size > 0 && s.Fault != backup.FaultFull && (isLow || lacksRoom) {
+		e.addFinding(Warning, codeRepositorySpaceLow, "", fmt.Sprintf("the backup repository has %s free of %s, and a full backup takes %s",
+			humanize.Bytes(free), humanize.Bytes(size), humanize.Bytes(uint64(max(fullBackup, 0)))), freeSpaceRemedy)
+	}
 }
 
 func (e *evaluation) checkArchivingIsOn() {
@@ -123,9 +164,13 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 		e.addFinding(Warning, codeBackupFailed, "", describeJobFailure(failure), remedy)
 	}
 	latest, exists := s.LatestUsable()
+	severity := Critical
+	if isFirst := len(s.Backups) == 0 && s.LastTest == nil; isFirst {
+		severity = Warning
+	}
 	switch {
 	case !exists && isRunning(s, backup.JobBackup):
-		e.addFinding(Warning, codeNoUsableBackup, "",
+		e.addFinding(severity, codeNoUsableBackup, "",
 			"the cluster cannot be restored until the backup that began "+describeAge(s.Running.StartedAt, e.At)+" is complete",
 			"wait; `pgregent backup list` shows the running backup")
 	case !exists:
@@ -136,7 +181,7 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 		if slices.ContainsFunc(s.Backups, func(b backup.Entry) bool { return b.LastResort }) {
 			cause += "; a restore would use a backup whose data may be corrupt"
 		}
-		e.addFinding(Warning, codeNoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
+		e.addFinding(severity, codeNoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
 	case !hasFailed && e.isOverdue(s, latest.StoppedAt, s.Policy.Interval):
 		e.addFinding(Warning, codeBackupOverdue, "", fmt.Sprintf("the latest usable backup ended %s, but one is due every %s%s",
 			describeAge(latest.StoppedAt, e.At), humanize.Duration(s.Policy.Interval), e.describeActivity(s)), remedy)
@@ -159,7 +204,7 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 	test, failure := s.LastTest, s.LastFailure
 	if test != nil && len(test.Failures) > 0 {
 		e.addFinding(Warning, codeRestoreTestFailed, "",
-			fmt.Sprintf("the restore test of backup %s failed %s: %s", printable(test.Label), describeAge(test.StartedAt, e.At),
+			fmt.Sprintf("the restore test of backup %s failed %s: %s", printable(test.Label), describeAge(test.EndedAt, e.At),
 				printableList(test.Failures)),
 			"do not rely on this backup; run `pgregent check --deep` to rule out damage in the cluster itself, "+
 				"then `pgregent backup run --full` and `pgregent backup test`")
@@ -178,9 +223,9 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 		e.addFinding(Warning, codeRestoreUntested, "",
 			"no backup from which the present can be restored has passed a restore test"+e.describeActivity(s),
 			"wait for the leader to take and test one; `pgregent backup list` shows the running job")
-	case e.isOverdue(s, test.StartedAt, s.Policy.TestInterval):
+	case e.isOverdue(s, test.EndedAt, s.Policy.TestInterval):
 		e.addFinding(Warning, codeRestoreUntested, "", fmt.Sprintf("the last restore test ran %s, but one is due every %s%s",
-			describeAge(test.StartedAt, e.At), humanize.Duration(s.Policy.TestInterval), e.describeActivity(s)), remedy)
+			describeAge(test.EndedAt, e.At), humanize.Duration(s.Policy.TestInterval), e.describeActivity(s)), remedy)
 	}
 }
 

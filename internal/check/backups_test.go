@@ -20,9 +20,10 @@ func (f *fixture) backedUp() *backup.Status {
 	f.pg1.Status.Pgregent.Archived = 1
 	f.pg1.Diagnostics.Backups = &backup.Status{
 		Repository: "/backups", ObservedAt: f.At.Add(-time.Minute), ArchivedAt: f.At.Add(-90 * time.Second),
-		Backups:  []backup.Entry{{Backup: backup.Backup{Label: "F1", StoppedAt: f.At.Add(-3 * time.Hour), Size: 20 << 30}}},
-		Ranges:   []backup.Range{{From: f.At.Add(-8 * day), To: f.At.Add(-90 * time.Second), SystemID: f.keys["initialize"]}},
-		LastTest: &backup.Test{Label: "F1", StartedAt: f.At.Add(-2 * time.Hour), RecoveryTime: 40 * time.Second},
+		Backups: []backup.Entry{{Backup: backup.Backup{Label: "F1", StoppedAt: f.At.Add(-3 * time.Hour), Size: 20 << 30}}},
+		Ranges:  []backup.Range{{From: f.At.Add(-8 * day), To: f.At.Add(-90 * time.Second), SystemID: f.keys["initialize"]}},
+		LastTest: &backup.Test{Label: "F1", StartedAt: f.At.Add(-3 * time.Hour), EndedAt: f.At.Add(-2 * time.Hour),
+			RecoveryTime: 40 * time.Second},
 	}
 	return f.pg1.Diagnostics.Backups
 }
@@ -69,6 +70,30 @@ var backupTests = []evaluateTest{
 		s := f.backedUp()
 		s.ObservedAt, s.RepositoryError = f.At.Add(-time.Hour), "connection refused"
 	}, Warning, "repository_unreachable"},
+	{"full repository", func(f *fixture) {
+		s := f.backedUp()
+		s.Fault, s.RepositoryError, s.Space = backup.FaultFull, "no space", backup.Space{Size: 1 << 30}
+	}, Warning, "repository_full"},
+	{"the repository is not writable", func(f *fixture) { f.backedUp().Fault = backup.FaultNotWritable }, Warning, "repository_not_writable"},
+	{"emptied repository", func(f *fixture) {
+		*f.backedUp() = backup.Status{Repository: "/backups", ObservedAt: f.At, Fault: backup.FaultEmptied}
+	}, Critical, "repository_emptied"},
+	{"damaged repository", func(f *fixture) { f.backedUp().Fault = backup.FaultDamaged }, Critical, "repository_damaged"},
+	{"the repository has space", func(f *fixture) { f.backedUp().Space = backup.Space{Size: 100 << 30, Free: 50 << 30} }, OK, ""},
+	{"the repository is nearly full", func(f *fixture) {
+		f.backedUp().Space = backup.Space{Size: 10 << 30, Free: 100 << 20}
+	}, Warning, "repository_space_low"},
+	{"the next full backup does not fit", func(f *fixture) {
+		s := f.backedUp()
+		s.Space, s.Backups[0].StoredSize = backup.Space{Size: 100 << 30, Free: 40 << 30}, 60<<30
+	}, Warning, "repository_space_low"},
+	{"the archiver falls behind", func(f *fixture) {
+		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 100, PendingSince: f.At.Add(-2 * time.Minute)}
+	}, Warning, "archive_behind:pg1"},
+	{"the last usable backup is being replaced", func(f *fixture) {
+		s := f.backedUp()
+		s.Backups, s.Running = nil, &backup.Job{Kind: backup.JobBackup}
+	}, Critical, "no_usable_backup"},
 	{"read-only repository", func(f *fixture) {
 		f.backedUp().ReadOnly = true
 		f.pg1.Status.Pgregent.Archived = 0
@@ -81,7 +106,7 @@ var backupTests = []evaluateTest{
 	{"the first backup is running", func(f *fixture) {
 		*f.backedUp() = backup.Status{Repository: "/backups", ObservedAt: f.At, Running: &backup.Job{Kind: backup.JobBackup}}
 	}, Warning, "no_usable_backup"},
-	{"only an abandoned backup", func(f *fixture) { f.backedUp().Backups[0].Unusable = "abandoned" }, Warning, "no_usable_backup"},
+	{"only an abandoned backup", func(f *fixture) { f.backedUp().Backups[0].Unusable = "abandoned" }, Critical, "no_usable_backup"},
 	{"a backup is due", func(f *fixture) { f.backedUp().Backups[0].StoppedAt = f.At.Add(-25 * time.Hour) }, OK, ""},
 	{"a backup is overdue", func(f *fixture) {
 		f.backedUp().Backups[0].StoppedAt = f.At.Add(-36 * time.Hour)
@@ -109,7 +134,7 @@ var backupTests = []evaluateTest{
 	}, Warning, "restore_untested"},
 	{"only a backup before a gap was tested", func(f *fixture) { f.backedUp().Untested = true }, Warning, "restore_untested"},
 	{"a restore test is overdue", func(f *fixture) {
-		f.backedUp().LastTest.StartedAt = f.At.Add(-10 * day)
+		f.backedUp().LastTest.EndedAt = f.At.Add(-10 * day)
 	}, Warning, "restore_untested"},
 	{"a gap in the archive", func(f *fixture) {
 		f.backedUp().Defects = []backup.Defect{{Kind: backup.DefectArchiveGap, Detail: "a segment is missing"}}
@@ -135,6 +160,30 @@ Backups:  restorable from 2029-12-24 00:00:00 UTC to 2029-12-31 23:58:30 UTC
           last WAL archived: 90 s ago (the repository was read 60 s ago)
           last restore test: passed 2 hours ago, with a recovery time of 40 s
 `)
+}
+
+func TestUnconfirmedBackupsInText(t *testing.T) {
+	for _, change := range []func(*backup.Status){
+		func(s *backup.Status) { *s = s.AsUnconfirmed() },
+		func(s *backup.Status) { s.ObservedAt = s.ObservedAt.Add(-time.Hour) },
+	} {
+		f := healthy()
+		change(f.backedUp())
+		require.Regexp(t, "^unconfirmed .* ago", f.evaluate().Backups.Restorable)
+		require.NotContains(t, f.evaluate().Text(), "passed")
+	}
+}
+
+func TestRemediesOmitSettingsThatBackupsOwn(t *testing.T) {
+	for _, repositoryError := range []string{"", "connection refused"} {
+		for _, archiver := range []postgres.ArchiverStatus{{Pending: 1, FailedFile: "1"}, {Pending: 1}} {
+			f := healthy()
+			f.backedUp().RepositoryError = repositoryError
+			f.pg1.Diagnostics.Inspection.Archiver = &archiver
+			require.Contains(t, f.evaluate().Text(), "archive_")
+			require.NotContains(t, f.evaluate().Text(), "archive_command")
+		}
+	}
 }
 
 func TestRestoreTestBeforeAGapInText(t *testing.T) {

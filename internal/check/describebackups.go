@@ -18,6 +18,11 @@ func describeBackups(s backup.Status, now time.Time) *health.Backups {
 		return &health.Backups{Repository: printable(s.Repository), Restorable: "the restorable range is unknown",
 			LastBackup: unknown, LastArchived: unknown, LastTest: unknown}
 	}
+	if s.Unconfirmed || !isCurrent(s, now) {
+		unconfirmed := "unconfirmed (the repository was last read " + describeAge(s.ObservedAt, now) + ")"
+		return &health.Backups{Repository: printable(s.Repository), Restorable: unconfirmed, LastBackup: unknown,
+			LastArchived: unknown, LastTest: unknown}
+	}
 	b := &health.Backups{Repository: printable(s.Repository), Restorable: describeRanges(rangesOfCurrentHistory(s)),
 		LastBackup: none, LastArchived: none, LastTest: none}
 	if latest, exists := s.LatestUsable(); exists {
@@ -30,11 +35,11 @@ func describeBackups(s backup.Status, now time.Time) *health.Backups {
 	switch test := s.LastTest; {
 	case test == nil:
 	case len(test.Failures) > 0:
-		b.LastTest = "failed " + describeAge(test.StartedAt, now)
+		b.LastTest = "failed " + describeAge(test.EndedAt, now)
 	case s.Untested:
-		b.LastTest = "none that covers the present (the last one passed " + describeAge(test.StartedAt, now) + ")"
+		b.LastTest = "none that covers the present (the last one passed " + describeAge(test.EndedAt, now) + ")"
 	default:
-		b.LastTest = "passed " + describeAge(test.StartedAt, now) + ", with a recovery time of " + humanize.Duration(test.RecoveryTime)
+		b.LastTest = "passed " + describeAge(test.EndedAt, now) + ", with a recovery time of " + humanize.Duration(test.RecoveryTime)
 	}
 	return b
 }

@@ -17,6 +17,9 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		if p.Code == problem.PostgresNotRunning && e.hasOtherLeader(m) {
 			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
 		}
+		if p.Code == problem.ArchiveStalled || p.Code == problem.ArchiveFailing || p.Code == problem.RestoreCommandHangs {
+			remedy = e.archiveRemedy(remedy)
+		}
 		if p.Code == problem.ReplayBlocked {
 			p.Cause, remedy = m.withReplayBlockers(p.Cause, remedy)
 		}

@@ -118,13 +118,36 @@ func (e *evaluation) checkArchiver(m Member) {
 		e.addFinding(Warning, problem.ArchiveFailing, m.Name,
 			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
 				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
-			"correct archive_command or its destination; the member's PostgreSQL log has the command's error")
+			e.archiveRemedy("correct archive_command or its destination; the member's PostgreSQL log has the command's error"))
 	case waited > maxDelay:
 		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
 				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
-			"check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log")
+			e.archiveRemedy("check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log"))
+	case archiver.Pending >= archiveBacklogFiles && waited > archiveBacklogAge:
+		e.addFinding(Warning, codeArchiveBehind, m.Name,
+			fmt.Sprintf("WAL is written faster than it is archived, so the last %v cannot be restored yet (files waiting: %d)",
+				waited.Round(time.Second), archiver.Pending),
+			e.archiveRemedy("speed up archive_command or its destination, or write less"))
 	}
+}
+
+// The archiver has fallen behind if this many files wait, and the oldest has waited for this long. A short burst is normal.
+const (
+	archiveBacklogFiles = 64
+	archiveBacklogAge   = time.Minute
+)
+
+// archiveRemedy returns the remedy for a finding about the archiver. With backups enabled, pgregent owns archive_command.
+func (e *evaluation) archiveRemedy(unmanaged string) string {
+	switch s := e.backupStatus(); {
+	case s.Repository == "":
+		return unmanaged
+	case s.RepositoryError != "" || s.TakenOver || s.ReadOnly:
+		return "follow the remedy of the finding about the repository; archiving then resumes by itself"
+	}
+	return "`pgregent backup list` shows whether the repository has a fault, and the member's PostgreSQL log has any error; if it is " +
+		"only slow, run `pgregent backup enable --option process-max=8`"
 }
 
 // minWALRateInterval is the shortest time from which the WAL rate is extrapolated.

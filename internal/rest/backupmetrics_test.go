@@ -30,6 +30,12 @@ func TestBackupMetrics(t *testing.T) {
 	require.NotContains(t, text, "pgregent_backup_recovery_seconds")
 	require.Zero(t, NewDiagnostics(r).Backups.Policy.TestQuery)
 
+	status.Fault = backup.FaultUnreachable
+	status = status.AsUnconfirmed()
+	text = string(renderMetrics(r, time.Now()))
+	require.Contains(t, text, `pgregent_backup_repository_fault{scope="s",name="n",fault="unreachable"} 1`)
+	require.NotRegexp(t, "pgregent_backup_(last|restorable|test)_", text)
+
 	r.IsLeader = false
 	require.NotContains(t, string(renderMetrics(r, time.Now())), "pgregent_backup_")
 }

@@ -65,10 +65,10 @@ func backupEndpoints() []Endpoint {
 		Codes:       StatusCodeDescriptions{200: "Backups are disabled.", 409: "A restore in place is in progress.", 503: dcsUnavailable},
 	}, {
 		Method: "POST", Path: api.BackupJobsPath, ID: "runBackupJob", Role: RoleAdmin, Extension: true, serve: withBackups(runBackupJob),
-		Description: "On the leader, runs a backup or a restore test, and returns its result. The job continues if the client disconnects.",
+		Description: "On the leader, runs a backup, an expiry or a restore test, which continues if the client disconnects.",
 		Body:        api.BackupJobRequest{},
 		Result:      api.BackupJobResult{},
-		Codes: StatusCodeDescriptions{200: "The backup, or the result of the test, which may have failed.", 409: notPrimary,
+		Codes: StatusCodeDescriptions{200: "The result of the job. A restore test may have failed.", 409: notPrimary,
 			412: "The job cannot run at present.", 503: "The job could not be completed."},
 	}, {
 		// It is a POST so that all of access control applies, and so that it is audited.

@@ -206,9 +206,10 @@ func (c *testCluster) publishBackups() {
 	}
 	now := time.Now()
 	value := cluster.EncodeBackups(backup.Status{Repository: "/backups", ObservedAt: now, ArchivedAt: now,
+		Fault: backup.FaultNotWritable, Space: backup.Space{Size: 1 << 40, Free: 1 << 39},
 		Backups:  []backup.Entry{{Backup: backup.Backup{StoppedAt: now}}},
 		Ranges:   []backup.Range{{From: c.began, To: now}},
-		LastTest: &backup.Test{StartedAt: now, RecoveryTime: time.Minute}})
+		LastTest: &backup.Test{StartedAt: now, EndedAt: now, RecoveryTime: time.Minute}})
 	_, err := c.requireLeader().store.Commit(c.t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyBackups, value)}})
 	require.NoError(c.t, err)
 }

@@ -16,11 +16,12 @@ import (
 
 // backupCommand returns the command that groups the operations on backups. patronictl has no equivalent.
 func (a *app) backupCommand() *cobra.Command {
-	c := commandGroup("backup", "Enable, list, take and test backups",
+	c := commandGroup("backup", "Enable, list, take, test and expire backups",
 		a.withOutcomeReporting(a.backupEnableCommand()),
 		a.withJSONFormatFlag(a.backupSubcommand("list", "Show what can be restored, the backups and the last restore test", (*session).listBackups)),
 		a.withOutcomeReporting(a.backupRunCommand()),
 		a.withOutcomeReporting(a.backupSubcommand("test", "Restore the newest backup to a scratch directory and check it", (*session).testRestore)),
+		a.withOutcomeReporting(a.backupExpireCommand()),
 		a.withOutcomeReporting(a.backupSetCommand()),
 		a.withJSONFormatFlag(a.backupSubcommand("key", "Print the key that encrypts the repository", (*session).printBackupKey)),
 		a.withOutcomeReporting(a.backupDisableCommand()))
@@ -83,7 +84,8 @@ the first backup and its restore test.
 The repository is encrypted. Unless you give a key, one is generated and shown. For S3, the credentials, the region and
 the endpoint default to the AWS_* variables of this command.
 
-Repeat the command to continue after an interruption, or to replace credentials. REPOSITORY may then be omitted.`
+Repeat the command to continue after an interruption, to replace credentials, or to create a repository again whose files
+were deleted. REPOSITORY may then be omitted.`
 	c.Args = cobra.MaximumNArgs(1)
 	c.PreRunE = func(_ *cobra.Command, args []string) (err error) {
 		if o.Policy, err = policy.Change(); err != nil {
@@ -110,7 +112,9 @@ func (s *session) enableBackups(ctx context.Context, o admin.EnableBackupsOption
 	} else if o.Location.Options["s3-key"] != "" {
 		o.Location.Options["s3-token"] = "" // The token of earlier credentials would invalidate the new ones.
 	}
+	done := a.announceWait("all members to check the repository, for at most 3 minutes")
 	plan, err := s.admin.PlanEnableBackups(ctx, o)
+	done()
 	if err != nil {
 		return err
 	}
@@ -221,6 +225,47 @@ func (a *app) backupRunCommand() *cobra.Command {
 	})
 	c.Flags().BoolVar(&o.Full, "full", false, "take a backup that depends on no other")
 	return c
+}
+
+func (a *app) backupExpireCommand() *cobra.Command {
+	var action actionOptions
+	o := admin.ExpireBackupsOptions{Progress: a.printBackupProgress}
+	c := a.backupSubcommand("expire", "Remove old backups now, also from a full repository", func(s *session, ctx context.Context) error {
+		step, question := "remove the backups and the WAL that the retention period does not need", ""
+		if o.Oldest {
+			step = "remove the oldest full backup, those that depend on it, and the WAL before the next one"
+			question = "The times before the next backup can no longer be restored then. Continue?"
+		}
+		if proceed, err := a.reviewBackupPlan(admin.Plan{Steps: []string{step}}, action, question); !proceed {
+			return err
+		}
+		switch labels, err := s.admin.ExpireBackups(ctx, o); {
+		case err != nil:
+			return err
+		case len(labels) == 0:
+			a.printAndRecordOutcome("No backup has expired. To remove one nevertheless, add --oldest.")
+		default:
+			a.printAndRecordOutcome("Removed %s.", strings.Join(labels, ", "))
+		}
+		return nil
+	})
+	c.Flags().BoolVar(&o.Oldest, "oldest", false, "remove the oldest full backup even if the retention period needs it, but never the last")
+	action.addFlags(a, c)
+	return c
+}
+
+// announceWait says on standard error what the command waits for, unless the returned function is called within two seconds.
+func (a *app) announceWait(what string) (done func()) {
+	printed := make(chan struct{})
+	timer := time.AfterFunc(2*time.Second, func() {
+		defer close(printed)
+		fmt.Fprintf(a.Err, "Waiting for %s.\n", what)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-printed
+		}
+	}
 }
 
 func (s *session) testRestore(ctx context.Context) error {

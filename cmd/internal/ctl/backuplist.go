@@ -12,7 +12,9 @@ import (
 
 func (s *session) listBackups(ctx context.Context) error {
 	a := s.app
+	done := a.announceWait("the leader to read the repository, for at most 15 seconds")
 	status, err := s.admin.Backups(ctx)
+	done()
 	if err != nil {
 		return err
 	}
@@ -33,6 +35,8 @@ func (s *session) listBackups(ctx context.Context) error {
 			kind = "differential"
 		}
 		switch {
+		case status.Unconfirmed:
+			state = "unconfirmed"
 		case e.LastResort:
 			state = "last resort"
 		case e.Unusable != "":
@@ -64,30 +68,37 @@ func (a *app) printBackupSummary(s backup.Status, now time.Time) {
 		encryption = "not encrypted"
 	}
 	a.printLabeledLine("Repository", s.Repository+" ("+encryption+")")
-	if s.RepositoryError != "" {
-		a.printLabeledLine("Error", s.RepositoryError)
-	}
-	if s.RepositoryError != "" && !s.ObservedAt.IsZero() {
+	a.printLabeledLine("Fault", strings.ReplaceAll(string(s.Fault), "_", " "))
+	a.printLabeledLine("Error", s.RepositoryError)
+	if !s.ObservedAt.IsZero() && (s.Unconfirmed || now.Sub(s.ObservedAt) > 10*time.Second) {
 		a.printLabeledLine("Last read", ago(s.ObservedAt))
+	}
+	if s.Space.Size > 0 {
+		a.printLabeledLine("Space", humanize.Bytes(uint64(s.Space.Free))+" free of "+humanize.Bytes(uint64(s.Space.Size)))
 	}
 	a.printLabeledLine("Policy", describePolicy(s.Policy))
 	for _, r := range s.Ranges {
 		a.printLabeledLine("Restorable", describeRange(r, s.Ranges[len(s.Ranges)-1]))
 	}
-	if len(s.Ranges) == 0 {
+	if s.Unconfirmed {
+		a.printLabeledLine("Unconfirmed", "nothing is known to be restorable until the repository can be read")
+	} else if len(s.Ranges) == 0 {
 		a.printLabeledLine("Restorable", "nothing")
 	}
-	if !s.ArchivedAt.IsZero() {
+	if !s.ArchivedAt.IsZero() && !s.Unconfirmed {
 		a.printLabeledLine("Archive", "last written "+ago(s.ArchivedAt))
 	}
 	switch test := s.LastTest; {
+	case s.Unconfirmed:
 	case test == nil:
 		a.printLabeledLine("Restore test", "none yet")
 	case len(test.Failures) > 0:
-		a.printLabeledLine("Restore test", fmt.Sprintf("backup %s failed %s on %s: %s", test.Label, ago(test.StartedAt), test.Member,
+		a.printLabeledLine("Restore test", fmt.Sprintf("backup %s failed %s on %s: %s", test.Label, ago(test.EndedAt), test.Member,
 			strings.Join(test.Failures, "; ")))
+	case s.Untested:
+		a.printLabeledLine("Restore test", "none that covers the present")
 	default:
-		a.printLabeledLine("Restore test", fmt.Sprintf("backup %s passed %s on %s", test.Label, ago(test.StartedAt), test.Member))
+		a.printLabeledLine("Restore test", fmt.Sprintf("backup %s passed %s on %s", test.Label, ago(test.EndedAt), test.Member))
 		a.printLabeledLine("Recovery time", humanize.Duration(test.RecoveryTime))
 	}
 	for _, d := range s.Defects {

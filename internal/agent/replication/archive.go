@@ -155,7 +155,7 @@ func (a *BacklogArchiver) reportStall(isLeader bool) {
 	a.problems.Set(problem.ArchiveStalled,
 		"WAL archiving has made no progress for at least a minute, so WAL accumulates in pg_wal and backups cannot be "+
 			"recovered past "+oldest.String(),
-		"check archive_command or archive_library and its destination; the PostgreSQL log has the error, if any")
+		"check the archive; `pgregent check` shows what is wrong with a backup repository, and the PostgreSQL log has the error, if any")
 }
 
 func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err error) {
@@ -167,7 +167,7 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	if err != nil {
 		if a.backoff > archiveReportAfter {
 			a.problems.Set(problem.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
-				"check archive_command and the archive; pgregent keeps retrying")
+				"check the archive; pgregent keeps retrying")
 		}
 		return
 	}
