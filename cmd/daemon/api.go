@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/join"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -70,6 +71,9 @@ func serveAPI(c *config.Config, node *ha.Node, server *local.Server, joins http.
 			a.api.ServeHTTP(w, r)
 		}
 	})
+	if c.Embedded != nil {
+		a.server.Handler = refuseRemovedMembers(embedded.NewRevocations(*c.Embedded), a.server.Handler)
+	}
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
 			log.Error("REST API server failed", "error", err)

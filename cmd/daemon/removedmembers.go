@@ -1,0 +1,54 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/pki"
+)
+
+// streamCheckInterval is how long a stream can outlive the membership of the witness that reads it.
+const streamCheckInterval = 2 * time.Second
+
+// refuseRemovedMembers refuses every request that comes with the certificate of a member that was removed from the embedded DCS.
+func refuseRemovedMembers(revocations *embedded.Revocations, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		caller, isMember := memberIdentityOf(r)
+		if isMember && revocations.IsRevoked(caller) {
+			http.Error(w, "this certificate of "+caller.Name+" does not belong to a current member; run pgregent member rejoin",
+				http.StatusForbidden)
+			return
+		}
+		if caller.Witness {
+			ctx, cancel := context.WithCancel(r.Context())
+			defer cancel()
+			go cancelOnRevocation(ctx, cancel, revocations, caller)
+			r = r.WithContext(ctx)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// memberIdentityOf returns the member whose verified certificate came with a request. ok is false if there is none, or if the
+// operator has issued it.
+func memberIdentityOf(r *http.Request) (id pki.Identity, ok bool) {
+	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
+		return id, false
+	}
+	id, err := pki.IdentityOf(r.TLS.VerifiedChains[0][0])
+	return id, err == nil
+}
+
+func cancelOnRevocation(ctx context.Context, cancel context.CancelFunc, revocations *embedded.Revocations, caller pki.Identity) {
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-time.After(streamCheckInterval):
+			if revocations.IsRevoked(caller) {
+				cancel()
+			}
+		}
+	}
+}
