@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -70,7 +69,7 @@ func (c *Copier) startServer(in *instance, overrides map[string]string) error {
 		user: c.client.WorkingCredentials(pgclient.Superuser).Username, database: c.cfg.Database}
 	// The ALTER SYSTEM settings of the backup, and any that were made in the copy, must not take effect.
 	err = atomicfile.Write(filepath.Join(in.dataDir(), autoConfName), nil, 0o600)
-	if err := errors.Join(err, c.writeConfig(in, s)); err != nil {
+	if err := errors.Join(err, c.writeConfig(in)); err != nil {
 		return err
 	}
 	parameters, err := c.isolatingParameters(in)
@@ -162,7 +161,7 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 }
 
 // writeConfig writes the configuration files of a copy, from the member's current ones.
-func (c *Copier) writeConfig(in *instance, s *server) error {
+func (c *Copier) writeConfig(in *instance) error {
 	member := pgconf.ReadWithIncludes(c.dir.ConfigFile())
 	maps.Copy(member, pgconf.ReadAutoConf(c.dir.Path))
 	p := map[string]string{"shared_preload_libraries": keepStorageLibraries(member["shared_preload_libraries"])}
@@ -182,12 +181,9 @@ func (c *Copier) writeConfig(in *instance, s *server) error {
 		p["wal_retrieve_retry_interval"] = "1h"
 	}
 
-	// Only the agent's user can reach the socket, and the passwords in old data may be unknown.
-	hba := "local all " + pgsql.QuoteIdent(s.user) + " trust\nhost replication all all reject\n"
+	// Only the agent's user can reach the socket, and the roles and passwords in old data may be unknown.
+	hba := "local all all trust\nhost replication all all reject\n"
 	var ident []byte
-	if in.record.Purpose == backup.PurposeTest {
-		hba += "local all all trust\n" // The role for the test query does not exist yet.
-	}
 	if !in.record.isPrivate() {
 		memberHBA, err := os.ReadFile(c.dir.ResolveConfigPath(cmp.Or(member["hba_file"], "pg_hba.conf")))
 		if err != nil {

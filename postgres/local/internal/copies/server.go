@@ -1,6 +1,7 @@
 package copies
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/internal/pgenv"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
@@ -41,7 +43,7 @@ type server struct {
 	programs installation
 	major    int
 	port     int
-	user     string
+	user     string // the member's superuser
 	database string // for the agent's own queries
 
 	pid     int
@@ -51,6 +53,8 @@ type server struct {
 
 	// ready is set once the server has replayed all of a complete copy's WAL.
 	ready atomic.Bool
+	// loggedInAs is the superuser of the latest session.
+	loggedInAs atomic.Value
 }
 
 // corruptionPattern matches the messages with which a recovery ends because of the backup's content. Other failures, such as a
@@ -176,13 +180,14 @@ func (s *server) sessionSettings() map[string]string {
 
 // clientEnv returns the environment with which a PostgreSQL program connects to a database.
 func (s *server) clientEnv(database string) []string {
-	return []string{"PGHOST=" + s.socketDir(), "PGPORT=" + strconv.Itoa(s.port), "PGUSER=" + s.user, "PGDATABASE=" + database,
-		pgclient.PGOptionsEnv(s.sessionSettings())}
+	user, _ := s.loggedInAs.Load().(string)
+	return []string{"PGHOST=" + s.socketDir(), "PGPORT=" + strconv.Itoa(s.port), "PGUSER=" + cmp.Or(user, s.user),
+		"PGDATABASE=" + database, pgclient.PGOptionsEnv(s.sessionSettings())}
 }
 
 // connect opens a superuser session whose search_path has only pg_catalog.
 func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	return s.connectAs(ctx, s.user, database, s.sessionSettings())
+	return s.connectAsSuperuser(ctx, database, s.sessionSettings())
 }
 
 // connectWithUserPath is like connect, but keeps the database's search_path, so that names mean what the user expects. The
@@ -190,7 +195,23 @@ func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, 
 func (s *server) connectWithUserPath(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	settings := s.sessionSettings()
 	delete(settings, "search_path")
-	return s.connectAs(ctx, s.user, database, settings)
+	return s.connectAsSuperuser(ctx, database, settings)
+}
+
+// connectAsSuperuser logs in as the member's superuser. If that role was created, renamed or made a superuser only after the
+// copy's position, it logs in as the one that initdb has created.
+func (s *server) connectAsSuperuser(ctx context.Context, database string, settings map[string]string) (*pgconn.PgConn, error) {
+	const cannotLogIn, notPermitted = "28000", "42501"
+	user := s.user
+	conn, err := s.connectAs(ctx, user, database, settings)
+	if code := sqlState(err); code == cannotLogIn || code == notPermitted {
+		user = cmp.Or((&datadir.Dir{Path: s.dataDir}).BootstrapSuperuser(), user)
+		conn, err = s.connectAs(ctx, user, database, settings)
+	}
+	if err == nil {
+		s.loggedInAs.Store(user)
+	}
+	return conn, err
 }
 
 func (s *server) connectAs(ctx context.Context, user, database string, settings map[string]string) (*pgconn.PgConn, error) {
@@ -288,7 +309,7 @@ func (s *server) awaitReplay(ctx context.Context, lsn wal.LSN) error {
 			conn, err = s.connectToAnyDatabase(ctx)
 		}
 		if sqlState(err) == "28000" {
-			return false, fmt.Errorf("the member's superuser cannot log in to the copy: %w", err)
+			return false, fmt.Errorf("neither the member's superuser nor that of initdb can log in to the copy: %w", err)
 		}
 		if err != nil { // The replay can make a login fail, and can terminate a session.
 			return false, nil

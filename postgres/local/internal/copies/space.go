@@ -110,7 +110,6 @@ func (c *Copier) reloadIfIdle(in *instance) {
 }
 
 func (c *Copier) reload(in *instance) error {
-	s := in.server.Load()
-	defer s.signal(syscall.SIGHUP)
-	return c.writeConfig(in, s)
+	defer in.server.Load().signal(syscall.SIGHUP)
+	return c.writeConfig(in)
 }
