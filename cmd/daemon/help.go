@@ -291,6 +291,7 @@ pgregent restore --load orders.sql
 pgregent restore --to "10 minutes ago"
 # Write two tables to a file, as they were before a mistaken UPDATE.
 pgregent restore --to "2026-12-24 08:07:16" --database shop --table orders --table items --output before.sql
+pgregent restore --load before.sql --database shop --suffix _old
 # Take the cluster itself back, after a confirmation.
 pgregent restore --in-place --to "2026-12-24 08:07:16"`,
 

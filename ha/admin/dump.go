@@ -18,17 +18,17 @@ type DumpOptions struct {
 	Copy string
 	// Database is the database of the tables, by default postgres.
 	Database string
-	// Tables are names as in SQL, with or without a schema. At least one is required.
+	// Tables are names as in SQL, with or without a schema. Without any, Database is required, and is dumped as a whole.
 	Tables []string
 }
 
-// DumpTables returns a psql script that creates and fills tables as they are in a copy. It needs the admin role, and a member
-// that authenticates its clients. The caller must close the result.
+// DumpTables returns a script for `pgregent restore --load`, with tables or a database as they are in a copy. It needs the admin
+// role, and a member that authenticates its clients. The caller must close the result.
 //
-// A read returns io.EOF only after the complete script. The script is a single transaction, so psql commits nothing of a part.
+// A read returns io.EOF only after the complete script.
 func (c *Client) DumpTables(ctx context.Context, o DumpOptions) (io.ReadCloser, error) {
-	if len(o.Tables) == 0 {
-		return nil, newError(ErrInvalid, "DumpOptions.Tables is empty")
+	if len(o.Tables) == 0 && o.Database == "" {
+		return nil, newError(ErrInvalid, "DumpOptions has neither Tables nor Database")
 	}
 	m, err := c.findCopy(ctx, o.Copy)
 	if err != nil {

@@ -146,9 +146,9 @@ type DumpRequest struct {
 	ID string `json:"id"` // of a copy that is ready
 	// Database is the database of the tables, by default postgres.
 	Database string `json:"database,omitempty"`
-	// Tables are names as in SQL, with or without a schema.
-	Tables []string `json:"tables"`
+	// Tables are names as in SQL, with or without a schema. Without any, Database is required, and is dumped as a whole.
+	Tables []string `json:"tables,omitempty"`
 }
 
-// DumpEnd is how a complete dump ends. The dump is one transaction, so loading a part of it changes nothing.
+// DumpEnd is how a complete dump ends.
 const DumpEnd = "\n-- End of the dump by pgregent.\n"

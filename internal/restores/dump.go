@@ -10,11 +10,11 @@ import (
 
 const defaultDatabase = "postgres"
 
-// Dump writes a psql script that creates and fills tables of a copy. The script ends with api.DumpEnd only if there was no
+// Dump writes a script with tables or a database of a copy. The script ends with api.DumpEnd only if there was no
 // error.
 func (s *Service) Dump(ctx context.Context, r api.DumpRequest, w io.Writer) error {
-	if len(r.Tables) == 0 {
-		return &api.Refusal{Text: "tables is empty", Err: api.ErrInvalid}
+	if len(r.Tables) == 0 && r.Database == "" {
+		return &api.Refusal{Text: "tables and database are empty", Err: api.ErrInvalid}
 	}
 	if _, err := s.findReady(ctx, r.ID); err != nil {
 		return err

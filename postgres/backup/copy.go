@@ -108,8 +108,8 @@ type Copier interface {
 	// read-only transaction, as a role that can only read. It ends the copy's recovery to install amcheck there. It returns the
 	// corruption that it found, or why the query failed. An error means that the result is unknown.
 	VerifyCopy(ctx context.Context, id string, q Query) (findings []string, err error)
-	// DumpTables writes a psql script that creates and fills the given tables of a copy and their partitions, in one
-	// transaction. The names are as in SQL.
+	// DumpTables writes a script for `pgregent restore --load`. It has the given tables of a copy with their descendants, or the
+	// whole database if no table is given. The names are as in SQL.
 	DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) error
 }
 

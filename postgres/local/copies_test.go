@@ -250,15 +250,14 @@ func testFindDropAndDump(t *testing.T, major string) {
 	var script bytes.Buffer
 	require.ErrorContains(t, r.copier.DumpTables(ctx, "c", "postgres", []string{"app.order"}, &script), "no table")
 	r.must(r.copier.DumpTables(ctx, "c", "postgres", []string{"app.orders"}, &script))
-	require.Contains(t, script.String(), "--   ALTER TABLE public.lines ADD CONSTRAINT")
-	require.Contains(t, script.String(), "--   public.recent\n")
+	require.Contains(t, script.String(), "--   table constraint lines_id_fkey on public.lines: FOREIGN KEY")
+	require.Contains(t, script.String(), "--   view public.recent\n")
 	psql := exec.CommandContext(ctx, filepath.Join(r.cfg.BinDir, "psql"), "-X", "-h", "127.0.0.1", "-p", strconv.Itoa(r.port), "-U",
 		r.cfg.Superuser.Username, "postgres")
 	psql.Env, psql.Stdin = append(os.Environ(), "PGPASSWORD="+r.cfg.Superuser.Password), &script
 	out, err := psql.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	r.run("INSERT INTO app.orders DEFAULT VALUES")
-	require.Equal(t, "3", r.sql("SELECT count(DISTINCT id) FROM app.orders"))
+	require.Error(t, err)
+	require.Contains(t, string(out), "restore --load", "a superuser cannot run the script with psql")
 }
 
 func TestVerifyCopy(t *testing.T) { forCopyVersions(t, testVerifyCopy) }

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -57,32 +56,45 @@ func (s *session) connectForParameters(ctx context.Context, m admin.Member) (*pg
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// superuserEnvironment returns the environment in which a libpq program connects to a member. It keeps the password off the
-// command line.
-func (s *session) superuserEnvironment(m admin.Member, database string) []string {
+// connectForLoad implements sqldump.Options.Connect. Without a user, it connects as the superuser of the configuration file.
+func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, user, password string) (*pgconn.PgConn, error) {
 	pg := s.config.PostgreSQL
-	env := slices.DeleteFunc(slices.Clone(s.app.Environ), func(variable string) bool {
-		// A service or an address would take precedence over the host. Managed accounts need no variable at all.
-		return strings.HasPrefix(variable, "PGSERVICE=") || strings.HasPrefix(variable, "PGHOSTADDR=") ||
-			pg.ManageAccounts && strings.HasPrefix(variable, "PG")
-	})
-	c := pg.Superuser
-	host := m.Host
-	if dir := socketDirOf(pg.DataDir); dir != "" && pg.ManageAccounts && m.Name == s.config.Name {
-		host = dir // There, peer authentication admits the agent's operating system user.
-		c.ChannelBinding = ""
+	account, host := pg.Superuser, m.Host
+	if user != "" {
+		account.Username, account.Password = user, password
+	} else if dir := socketDirOf(pg.DataDir); dir != "" && pg.ManageAccounts && m.Name == s.config.Name {
+		host, account.ChannelBinding = dir, "" // There, peer authentication admits the agent's operating system user.
 	}
+	info := fmt.Sprintf("host=%s port=%d connect_timeout=10", quoteConnValue(host), m.Port)
 	for name, value := range map[string]string{
-		"PGHOST": host, "PGPORT": strconv.Itoa(m.Port), "PGDATABASE": database, "PGCONNECT_TIMEOUT": "10",
-		"PGUSER": c.Username, "PGPASSWORD": c.Password, "PGCHANNELBINDING": c.ChannelBinding, "PGGSSENCMODE": c.GSSEncMode,
-		"PGSSLMODE": c.SSLMode, "PGSSLCERT": c.SSLCert, "PGSSLKEY": c.SSLKey, "PGSSLROOTCERT": c.SSLRootCert,
-		"PGSSLCRL": c.SSLCRL, "PGSSLCRLDIR": c.SSLCRLDir, "PGSSLNEGOTIATION": c.SSLNegotiation,
+		"dbname": database, "user": account.Username, "password": account.Password, "channel_binding": account.ChannelBinding,
+		"sslmode": account.SSLMode, "sslcert": account.SSLCert, "sslkey": account.SSLKey, "sslrootcert": account.SSLRootCert,
+		"sslnegotiation": account.SSLNegotiation,
 	} {
 		if value != "" {
-			env = append(env, name+"="+value)
+			info += " " + name + "=" + quoteConnValue(value)
 		}
 	}
-	return env
+	parse := pgconn.ParseConfig
+	if pg.ManageAccounts { // Managed accounts need no variable at all.
+		parse = pgenv.ParseConfig
+	}
+	config, err := parse(info)
+	if err != nil {
+		return nil, err
+	}
+	// These settings override the defaults of the database, which its owner chooses.
+	config.RuntimeParams = map[string]string{"application_name": "pgregent", "role": "none", "search_path": "pg_catalog",
+		"statement_timeout": "0", "lock_timeout": "0", "idle_session_timeout": "0", "default_transaction_read_only": "off",
+		"default_transaction_isolation": "read committed", "standard_conforming_strings": "on", "client_encoding": "UTF8"}
+	if dataDir, err := os.Stat(pg.DataDir); err == nil && filepath.IsAbs(host) && os.Geteuid() == 0 {
+		// Peer authentication sees the effective user at the time of the connection.
+		if err := syscall.Seteuid(int(dataDir.Sys().(*syscall.Stat_t).Uid)); err != nil {
+			return nil, err
+		}
+		defer func() { _ = syscall.Seteuid(0) }()
+	}
+	return pgconn.ConnectConfig(ctx, config)
 }
 
 // socketDirOf returns the directory of the Unix socket of the server that runs in dataDir, or "".

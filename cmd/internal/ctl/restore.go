@@ -27,12 +27,14 @@ type restoreFlags struct {
 
 	list          bool
 	discard, load string
+	suffix        string
 }
 
 const restoreHelp = `Restore the cluster's data as of an earlier time.
 
-By default, a member restores a read-only copy next to its own server, and the cluster keeps running. With --table or
---before-drop, the tables are then written to a file and the copy is removed. --load loads that file into the cluster.
+By default, a member restores a read-only copy next to its own server, and the cluster keeps running. With --table,
+--database or --before-drop, the tables or the database are then written to a file and the copy is removed.
+--load loads that file into the cluster.
 
 The member does the work. If this command is interrupted, repeat it to wait for the same copy.
 
@@ -58,7 +60,8 @@ func (a *app) restoreCommand() *cobra.Command {
 	f.StringArrayVar(&o.tables, "table", nil, "write this `table` to a file; may be repeated (default: that of --before-drop)")
 	f.StringVarP(&o.output, "output", "o", "", "`file` for the tables, or - for standard output (default: TABLE.sql)")
 	f.BoolVar(&o.dryRun, "dry-run", false, "only show which backup would be restored, and up to which point")
-	f.StringVar(&o.load, "load", "", "load this `file` of tables into the primary, in one transaction")
+	f.StringVar(&o.load, "load", "", "load this `file` of tables or of a database into the primary")
+	f.StringVar(&o.suffix, "suffix", "", "with --load, load only the rows, into new tables whose names end in this `text`")
 	f.BoolVar(&o.list, "list", false, "list the copies")
 	f.StringVar(&o.discard, "discard", "", "remove the copy with this `ID`, or cancel its restore")
 	o.addInPlaceFlags(f)
@@ -68,6 +71,9 @@ func (a *app) restoreCommand() *cobra.Command {
 // validate checks the combination of flags, and sets the target and the defaults that depend on it.
 func (o *restoreFlags) validate(c *cobra.Command) (err error) {
 	isSet := c.Flags().Changed
+	if isSet("suffix") && (o.load == "" || o.suffix == "") {
+		return errors.New("--suffix requires --load, and a text such as _old")
+	}
 	if o.inPlaceFlags != (inPlaceFlags{}) {
 		return o.validateInPlace(c)
 	}
@@ -80,18 +86,19 @@ func (o *restoreFlags) validate(c *cobra.Command) (err error) {
 	if len(o.tables) == 0 && o.beforeDrop != "" {
 		o.tables = []string{o.beforeDrop}
 	}
-	switch dumps := len(o.tables) > 0; {
+	switch {
 	case isSet("keep") && o.keep <= 0:
 		return errors.New("--keep must be positive, for example 2h")
-	case !dumps && o.output != "":
-		return errors.New("--output requires --table or --before-drop")
-	case !dumps && o.database != "":
-		return errors.New("--database requires --table or --before-drop; a copy has all databases")
+	case !o.dumps() && o.output != "":
+		return errors.New("--output requires --table, --database or --before-drop")
 	case o.output == "-" && isSet("format"):
 		return errors.New("--format cannot be combined with --output -")
 	}
 	return nil
 }
+
+// dumps reports whether the result is a file.
+func (o *restoreFlags) dumps() bool { return len(o.tables) > 0 || o.database != "" }
 
 // restoreActions are the flags that make the command do something other than a restore.
 var restoreActions = []string{"list", "discard", "load"}
@@ -134,10 +141,10 @@ func (s *session) restore(ctx context.Context, o restoreFlags) error {
 		}
 		return err
 	case o.load != "":
-		return s.loadTables(ctx, o.load, o.database)
+		return s.loadTables(ctx, o)
 	case o.dryRun:
 		return s.planCopy(ctx, o)
-	case len(o.tables) > 0:
+	case o.dumps():
 		return s.restoreTables(ctx, o)
 	}
 	restored, err := s.createCopy(ctx, o)
@@ -149,7 +156,7 @@ func (s *session) restore(ctx context.Context, o restoreFlags) error {
 
 // copyOptions returns the options for a copy, whose progress is printed.
 func (a *app) copyOptions(o restoreFlags) admin.CopyOptions {
-	return admin.CopyOptions{Target: o.target, Member: o.member, Keep: o.keep, Temporary: len(o.tables) > 0 && o.keep == 0,
+	return admin.CopyOptions{Target: o.target, Member: o.member, Keep: o.keep, Temporary: o.dumps() && o.keep == 0,
 		Progress: a.printRestoreProgress}
 }
 

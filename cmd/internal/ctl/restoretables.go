@@ -1,27 +1,35 @@
 package ctl
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-	"syscall"
 
-	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/sqldump"
 )
 
-// restoreTables restores a copy, writes some of its tables to a file, and removes the copy unless --keep is given.
+// restoreTables restores a copy, writes tables or a database to a file, and removes the copy unless --keep is given.
 func (s *session) restoreTables(ctx context.Context, o restoreFlags) error {
 	a := s.app
-	file, stdout := cmp.Or(o.output, defaultDumpFile(o.tables[0])), a.Out
+	names := o.tables
+	if len(names) == 0 {
+		names = []string{o.database}
+	}
+	file, stdout := cmp.Or(o.output, defaultDumpFile(names[0])), a.Out
 	if file == "-" {
 		a.redirectOutput(a.Err)
 	} else if err := checkDumpFile(file); err != nil {
@@ -31,9 +39,13 @@ func (s *session) restoreTables(ctx context.Context, o restoreFlags) error {
 	if err != nil {
 		return err
 	}
+	if restored.DroppedDatabase {
+		o.database = o.beforeDrop
+		o.tables = slices.DeleteFunc(slices.Clone(o.tables), func(table string) bool { return table == o.beforeDrop })
+	}
 	if err := s.writeDump(ctx, admin.DumpOptions{Copy: restored.ID, Database: o.database, Tables: o.tables}, file, stdout); err != nil {
-		return fmt.Errorf("cannot dump the tables: %v\nThe copy is kept for another attempt. To remove it: %s", withoutHTTPStatus(err),
-			a.restoreCommandLine("--discard", restored.ID))
+		return fmt.Errorf("cannot dump %s: %v\nThe copy is kept for another attempt. To remove it: %s", strings.Join(names, ", "),
+			withoutHTTPStatus(err), a.restoreCommandLine("--discard", restored.ID))
 	}
 	if o.keep != 0 {
 		a.printCopy(restored)
@@ -45,8 +57,8 @@ func (s *session) restoreTables(ctx context.Context, o restoreFlags) error {
 	}
 	if file != "-" {
 		a.outcome.File = file
-		a.printAndRecordOutcome("Wrote %s to %s.", strings.Join(o.tables, ", "), file)
-		s.printLoadCommands(file, o.database)
+		a.printAndRecordOutcome("Wrote %s to %s.", strings.Join(names, ", "), file)
+		a.printLoadCommands(file, o)
 	}
 	return nil
 }
@@ -76,8 +88,12 @@ func (s *session) writeDump(ctx context.Context, o admin.DumpOptions, file strin
 		return err
 	}
 	defer func() { _ = dump.Close() }()
-	var header dumpHeader
-	if script := io.TeeReader(dump, &header); file == "-" {
+	var beginning bytes.Buffer
+	header, err := sqldump.ReadHeader(bufio.NewReader(io.TeeReader(dump, &beginning)))
+	if err != nil {
+		return err
+	}
+	if script := io.MultiReader(&beginning, dump); file == "-" {
 		_, err = io.Copy(stdout, script)
 	} else {
 		err = atomicfile.WriteFrom(file, script, 0o600)
@@ -85,34 +101,33 @@ func (s *session) writeDump(ctx context.Context, o admin.DumpOptions, file strin
 	if err != nil {
 		return err
 	}
-	for _, warning := range header.warnings() {
+	for _, warning := range header.Warnings {
 		s.app.printPlanWarning(warning)
 	}
 	return nil
 }
 
-func (s *session) printLoadCommands(file, database string) {
-	a := s.app
+func (a *app) printLoadCommands(file string, o restoreFlags) {
 	args := []string{"--load", file}
-	if database != "" {
-		args = append(args, "--database", database)
+	if len(o.tables) == 0 {
+		a.printLine("To create the database from it, run on a member:\n  %s", a.restoreCommandLine(args...))
+		return
 	}
-	a.printLine("Loading it creates the tables, so rename any that exist first. To load it on a member:\n  %s", a.restoreCommandLine(args...))
-	if members := s.memberServers(); len(members) > 0 {
-		dsn := clientconfig.Target{Servers: members}.ConnString() + " dbname=" + quoteConnValue(cmp.Or(database, "postgres"))
-		a.printLine("Or from anywhere, with a superuser's password:\n  psql -X -U %s -d %s -f %s",
-			quoteForShell(cmp.Or(s.config.PostgreSQL.Superuser.Username, "postgres")), quoteForShell(dsn), quoteForShell(file))
+	if o.database != "" {
+		args = append(args, "--database", o.database)
 	}
+	a.printLine("To create the tables from it, run on a member:\n  %s", a.restoreCommandLine(args...))
+	a.printLine("If they exist, add --suffix _old to load their rows under other names.")
 }
 
-// loadTables runs a script with psql on the primary, as the superuser of the configuration file if that has one.
-func (s *session) loadTables(ctx context.Context, file, database string) error {
+// loadTables loads a dump into the primary.
+func (s *session) loadTables(ctx context.Context, o restoreFlags) error {
 	a := s.app
 	leader, ok, err := s.pickMember("", "")
 	if err != nil || !ok || leader.Host == "" {
 		return cmp.Or(err, errors.New("the cluster has no leader"))
 	}
-	script, err := os.Open(file)
+	script, err := os.Open(o.load)
 	if err != nil {
 		return err
 	}
@@ -120,31 +135,28 @@ func (s *session) loadTables(ctx context.Context, file, database string) error {
 	if err := checkDumpIsComplete(script); err != nil {
 		return err
 	}
-
-	program := "psql"
-	if dir := s.config.PostgreSQL.BinDir; dir != "" && fileExists(filepath.Join(dir, program)) {
-		program = filepath.Join(dir, program)
+	result, err := sqldump.Load(ctx, script, sqldump.Options{Database: o.database, Suffix: o.suffix, OnWarning: a.printPlanWarning,
+		Connect: func(ctx context.Context, database, user, password string) (*pgconn.PgConn, error) {
+			return s.connectForLoad(ctx, leader, database, user, password)
+		}})
+	var refusal *pgconn.PgError
+	var connectErr *pgconn.ConnectError
+	switch {
+	case errors.As(err, &connectErr) && leader.Name != s.config.Name:
+		return fmt.Errorf("cannot load %s: %w\nRun this command on the leader, %s", o.load, err, leader.Name)
+	case errors.As(err, &refusal) && refusal.Code == "42P07": // duplicate_table
+		return fmt.Errorf("cannot load %s: %w\nTo load the rows under other names, give a new --suffix", o.load, err)
+	case err != nil:
+		return fmt.Errorf("cannot load %s: %w", o.load, err)
 	}
-	database = cmp.Or(database, "postgres")
-	psql := exec.CommandContext(ctx, program, "--no-psqlrc", "--no-password", "--quiet", "--output", os.DevNull, "--file", "-")
-	psql.Stdin, psql.Stdout, psql.Stderr = script, a.Err, a.Err
-	psql.Env = s.superuserEnvironment(leader, database)
-	psql.Dir = "/"
-	if psql.SysProcAttr, err = attributesOfOwner(a.configFile()); err != nil {
-		return err
+	for _, table := range slices.Sorted(maps.Keys(result.Rows)) {
+		a.printLine("%s: %d rows, as in the copy", table, result.Rows[table])
 	}
-	if err := psql.Run(); err != nil {
-		const connectionFailed = 2 // psql's exit status
-		if psql.ProcessState.ExitCode() == connectionFailed && leader.Name != s.config.Name {
-			return fmt.Errorf("cannot load %s: psql could not connect; run this command on the leader, %s", file, leader.Name)
-		}
-		return fmt.Errorf("cannot load %s: psql: %w", file, err)
-	}
-	a.printAndRecordOutcome("Loaded %s into database %s on %s.", file, database, leader.Name)
+	a.printAndRecordOutcome("Loaded %s into database %s on %s.", o.load, result.Database, leader.Name)
 	return nil
 }
 
-// checkDumpIsComplete refuses a truncated file. psql would roll it back, but report success.
+// checkDumpIsComplete refuses a truncated file.
 func checkDumpIsComplete(script *os.File) error {
 	info, err := script.Stat()
 	if err != nil {
@@ -155,22 +167,6 @@ func checkDumpIsComplete(script *os.File) error {
 		return fmt.Errorf("%s is not a complete file of pgregent restore --table: it does not end with %q", script.Name(), admin.DumpEnd)
 	}
 	return nil
-}
-
-// attributesOfOwner makes root run a program as the owner of the configuration file, who can choose the program through bin_dir.
-func attributesOfOwner(configFile string) (*syscall.SysProcAttr, error) {
-	attributes := &syscall.SysProcAttr{}
-	if os.Geteuid() != 0 || configFile == "" {
-		return attributes, nil
-	}
-	info, err := os.Stat(configFile)
-	if err != nil {
-		return nil, err
-	}
-	if owner := info.Sys().(*syscall.Stat_t); owner.Uid != 0 {
-		attributes.Credential = &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}
-	}
-	return attributes, nil
 }
 
 // restoreCommandLine returns a restore command for the same cluster, for the operator to paste.

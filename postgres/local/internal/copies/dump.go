@@ -3,130 +3,112 @@ package copies
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// dumpPlan describes the tables of a dump. All names are quoted for SQL.
-type dumpPlan struct {
-	Tables  []string `json:"tables"` // including partitions
-	Schemas []string `json:"schemas"`
-	// ForeignKeys and Views belong to other relations and depend on the tables. DROP TABLE CASCADE removes them.
-	ForeignKeys []string `json:"foreign_keys"`
-	Views       []string `json:"views"`
-}
-
-const (
-	resolveTableSQL = `SELECT oid FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1)::pg_catalog.oid
-		AND relkind OPERATOR(pg_catalog.=) ANY ('{r,p}'::pg_catalog."char"[])`
-
-	// dumpPlanSQL takes an array of OIDs. With only pg_catalog in search_path, regclass prints the schema.
-	dumpPlanSQL = `WITH RECURSIVE dumped(oid) AS (
-		SELECT unnest($1::oid[]) UNION SELECT relid FROM unnest($1::oid[]) AS root, pg_partition_tree(root)
-	), dependent(oid) AS (
-		SELECT oid FROM dumped
-		UNION SELECT ev_class FROM dependent JOIN pg_depend ON refobjid = dependent.oid JOIN pg_rewrite r ON r.oid = objid
-		WHERE classid = 'pg_rewrite'::regclass AND refclassid = 'pg_class'::regclass AND ev_type = '1'
-	) SELECT json_build_object(
-		'tables', (SELECT json_agg(oid::regclass::text) FROM dumped),
-		'schemas', (SELECT json_agg(DISTINCT relnamespace::regnamespace::text) FROM pg_class JOIN dumped USING (oid)),
-		'foreign_keys', (SELECT json_agg(format('ALTER TABLE %s ADD CONSTRAINT %I %s;', conrelid::regclass, conname,
-				pg_get_constraintdef(oid)) ORDER BY oid)
-			FROM pg_constraint WHERE contype = 'f' AND conparentid = 0 AND confrelid IN (TABLE dumped) AND conrelid NOT IN (TABLE dumped)),
-		'views', (SELECT json_agg(oid::regclass::text ORDER BY oid) FROM dependent WHERE oid NOT IN (TABLE dumped)))`
-)
-
-// DumpTables implements backup.Copier. The script is one transaction, whose COMMIT is written last, so a truncated script loads
-// nothing.
+// DumpTables implements backup.Copier. Neither pg_dump nor the queries that plan the dump run a user's code: they read the
+// catalogs, and tables only with COPY. Even planning a SELECT would evaluate the constants in a table's index expressions.
 func (c *Copier) DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) (err error) {
 	defer op.WrapError(&err, "dump tables of copy "+id)
-	if len(tables) == 0 {
-		return errors.New("no table is given")
-	}
 	database = cmp.Or(database, c.cfg.Database)
 	var s *server
+	var dir string
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		err := c.ensureReady(ctx, in)
-		s = in.server.Load()
+		s, dir = in.server.Load(), in.dir
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	plan, err := planDump(ctx, s, database, tables)
+	plan, err := c.planDump(ctx, s, database, tables)
 	if err != nil {
 		return err
 	}
-	if _, err := io.WriteString(w, plan.header()); err != nil {
+	run := func(stdout io.Writer, program string, args ...string) error {
+		if program == "pg_dump" {
+			args = append(args, "--no-password", "--lock-wait-timeout=60s", "--encoding="+plan.Encoding)
+		}
+		_, err := c.programs.Run(ctx, programs.Invocation{Program: s.programs.program(program), Args: args, Env: s.clientEnv(database),
+			Stdout: stdout})
 		return err
 	}
-	// pg_dump adds the sequences that the tables own. It reads a name in double quotes literally.
-	args := []string{"--strict-names", "--no-password", "--lock-wait-timeout=60s"}
-	for _, table := range plan.Tables {
-		args = append(args, "--table="+table)
+	if len(tables) == 0 {
+		if err := plan.Write(w); err != nil {
+			return err
+		}
+		return run(w, "pg_dump", "--create")
 	}
-	_, err = c.programs.Run(ctx, programs.Invocation{Program: s.programs.program("pg_dump"), Args: args, Env: s.clientEnv(database),
-		Stdout: w})
-	if err == nil {
-		_, err = io.WriteString(w, "COMMIT;\n")
+
+	// pg_dump --table cannot select anything but relations, so the definitions come from an archive of the whole schema.
+	if dir, err = os.MkdirTemp(dir, "dump"); err != nil {
+		return err
 	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	archive, list := filepath.Join(dir, "schema"), filepath.Join(dir, "list")
+	if err := run(nil, "pg_dump", "--schema-only", "--format=custom", "--file="+archive); err != nil {
+		return err
+	}
+	var contents strings.Builder
+	if err := run(&contents, "pg_restore", "--list", "--verbose", archive); err != nil {
+		return err
+	}
+	if err := os.WriteFile(list, selectEntries(contents.String(), plan.selected), 0o600); err != nil {
+		return err
+	}
+	if err := plan.Write(w); err != nil {
+		return err
+	}
+	// If the owner runs the script with psql, it is one transaction, so a truncated script loads nothing.
+	if _, err := io.WriteString(w, "BEGIN;\n"); err != nil {
+		return err
+	}
+	data := []string{"pg_dump", "--data-only", "--strict-names"}
+	for _, relation := range plan.Relations {
+		data = append(data, "--table="+relation) // pg_dump reads a name in double quotes literally.
+	}
+	definitions := func(section string) []string {
+		return []string{"pg_restore", "--section=" + section, "--use-list=" + list, "--file=-", archive}
+	}
+	for _, command := range [][]string{definitions("pre-data"), data, definitions("post-data")} {
+		if err := run(w, command[0], command[1:]...); err != nil {
+			return err
+		}
+	}
+	_, err = io.WriteString(w, "COMMIT;\n")
 	return err
 }
 
-func planDump(ctx context.Context, s *server, database string, tables []string) (plan dumpPlan, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
-	defer cancel()
-	conn, err := s.connectWithUserPath(ctx, database)
-	if err != nil {
-		return plan, err
-	}
-	defer pgsql.Close(conn)
-	var oids []string
-	for _, table := range tables {
-		oid, err := pgsql.QueryText(ctx, conn, resolveTableSQL, table)
-		if err != nil {
-			return plan, fmt.Errorf("look up table %s: %w", table, err)
-		}
-		if oid == "" {
-			return plan, fmt.Errorf("database %s of the copy has no table %s", database, table)
-		}
-		oids = append(oids, oid)
-	}
-	if err := pgsql.Exec(ctx, conn, "SET search_path = pg_catalog"); err != nil {
-		return plan, err
-	}
-	err = queryJSON(ctx, conn, &plan, dumpPlanSQL, "{"+strings.Join(oids, ",")+"}")
-	return plan, err
-}
+// archiveEntryPattern matches an entry in the output of pg_restore --list --verbose. It captures the entry's ID, the OIDs of its
+// catalog and its object, its description, and the IDs of the entries on which it depends.
+var archiveEntryPattern = regexp.MustCompile(`(?m)^(\d+); (\d+) (\d+) (.*)\n(?:;\tdepends on:(.*)\n)?`)
 
-// header returns what precedes the output of pg_dump. `pgregent restore` prints its comments as warnings.
-func (p dumpPlan) header() string {
-	var b strings.Builder
-	oneLine := strings.NewReplacer("\n", " ", "\r", " ") // A name must not end its comment.
-	comment := func(heading string, items []string) {
-		if len(items) > 0 {
-			b.WriteString("-- " + heading + "\n")
+// selectEntries returns the input of pg_restore --use-list for the selected objects.
+func selectEntries(contents string, selected map[string]bool) (list []byte) {
+	entries := archiveEntryPattern.FindAllStringSubmatch(contents, -1)
+	isObjectSelected := map[string]bool{}
+	for _, e := range entries {
+		isObjectSelected[e[1]] = selected[e[2]+"/"+e[3]]
+	}
+	for _, e := range entries {
+		id, catalog, description, dependencies := e[1], e[2], e[4], strings.Fields(e[5])
+		// An entry without a catalog, such as a comment or an ACL, completes the entries on which it depends.
+		completesSelected := catalog == "0" && slices.ContainsFunc(dependencies, func(id string) bool { return isObjectSelected[id] })
+		if strings.HasPrefix(description, "INDEX ATTACH ") { // ATTACH PARTITION attaches the indexes to those of a live parent.
+			completesSelected = !slices.ContainsFunc(dependencies, func(id string) bool { return !isObjectSelected[id] })
 		}
-		for _, item := range items {
-			b.WriteString("--   " + oneLine.Replace(item) + "\n")
+		if isObjectSelected[id] || completesSelected {
+			list = fmt.Appendf(list, "%s;\n", id)
 		}
 	}
-	b.WriteString("\\set ON_ERROR_STOP on\nSET client_encoding = 'UTF8';\n")
-	comment("This script does not restore the following foreign keys of other tables:", p.ForeignKeys)
-	comment("This script does not restore the following views:", p.Views)
-	b.WriteString("BEGIN;\n")
-	for _, schema := range p.Schemas {
-		// Even with IF NOT EXISTS, the statement needs a privilege that the owner of a table in public may lack.
-		if schema != "public" {
-			b.WriteString("CREATE SCHEMA IF NOT EXISTS " + schema + ";\n")
-		}
-	}
-	return b.String()
+	return list
 }

@@ -1,0 +1,360 @@
+package sqldump
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Options configures [Load].
+type Options struct {
+	// Connect opens a session on the primary. An empty user is a superuser. The session must have only pg_catalog in its
+	// search_path, and ignore a default of the parameter role.
+	Connect func(ctx context.Context, database, user, password string) (*pgconn.PgConn, error)
+	// Database receives the tables, by default postgres. For the dump of a database, it must be empty or name that one.
+	Database string
+	// Suffix, if set, loads only the rows. Those of a table and its descendants go into a new table whose name has this suffix.
+	Suffix string
+	// OnWarning receives what the load has omitted or left behind.
+	OnWarning func(string)
+}
+
+// Result describes a complete load.
+type Result struct {
+	Database string
+	// Rows is the number of loaded rows, including those of descendants, by the qualified name of the table.
+	Rows map[string]int64
+}
+
+// The kinds of entries that a stand-in does not create. None of them contains an expression that calls a user's function.
+var (
+	superuserKinds = []string{"SCHEMA", "EXTENSION", "PROCEDURAL LANGUAGE", "CAST", "TRANSFORM", "ACCESS METHOD", "OPERATOR CLASS",
+		"OPERATOR FAMILY", "FOREIGN DATA WRAPPER", "SERVER", "USER MAPPING", "TEXT SEARCH PARSER", "TEXT SEARCH TEMPLATE", "BLOB",
+		"BLOB METADATA", "BLOBS"}
+	// finalKinds need the real owners, or affect the running cluster.
+	finalKinds = []string{"ACL", "DEFAULT ACL", "COMMENT", "SECURITY LABEL", "PUBLICATION", "PUBLICATION TABLE",
+		"PUBLICATION TABLES IN SCHEMA", "SUBSCRIPTION", "EVENT TRIGGER", "DATABASE PROPERTIES"}
+	// routineKinds are created by the superuser if a superuser owns them, because they may be written in C.
+	routineKinds = []string{"FUNCTION", "PROCEDURE", "AGGREGATE", "TYPE", "SHELL TYPE"}
+)
+
+var (
+	// optionalKinds refer to other objects, which may have changed since. The load omits and names those that fail.
+	optionalKinds = []string{"FK CONSTRAINT", "STATISTICS", "PUBLICATION TABLE", "PUBLICATION TABLES IN SCHEMA", "COMMENT",
+		"SEQUENCE OWNED BY", "MATERIALIZED VIEW DATA"}
+	// prerequisiteKinds may exist already, because the dump of another table has them too.
+	prerequisiteKinds = []string{"SCHEMA", "FUNCTION", "TYPE", "DOMAIN", "COLLATION"}
+	// tablePartKinds have names that begin with the name of their table.
+	tablePartKinds = []string{"DEFAULT", "CONSTRAINT", "CHECK CONSTRAINT", "FK CONSTRAINT", "TRIGGER", "POLICY", "RULE"}
+	relationKinds  = []string{"TABLE", "FOREIGN TABLE", "VIEW", "MATERIALIZED VIEW"}
+
+	settingPattern     = regexp.MustCompile(`^(SET [a-z_]+ = |SELECT pg_catalog\.set_config\()`)
+	changeOwnerPattern = regexp.MustCompile(`(?s)^ALTER .* OWNER TO (\w+|("[^"]*")+);$`)
+)
+
+const defaultDatabase = "postgres"
+
+type loader struct {
+	Options
+	header  Header
+	scanner scanner
+	tables  map[Name]Table
+	shared  map[Name]bool
+
+	first      *pgconn.PgConn      // the superuser's first session, which creates a database
+	superuser  *session            // in the database that is loaded
+	standIns   map[string]*session // by owner
+	superusers map[string]bool     // caches isSuperuser
+	current    *session            // has the open transaction
+
+	settings []string
+	created  map[Name]bool // tables and sequences
+	rows     map[Name]int64
+	final    []statement // for the superuser, in the transaction that completes the load
+	late     []statement // for the stand-ins, after that transaction
+}
+
+// Load loads a complete file. It fails unless every table has received as many rows as the header says. A failed load leaves no
+// table or database, but may leave schemas, extensions, and the functions and types of superusers.
+func Load(ctx context.Context, file io.Reader, o Options) (_ Result, err error) {
+	l := &loader{Options: o, scanner: scanner{r: bufio.NewReader(file)}, tables: map[Name]Table{},
+		shared: map[Name]bool{}, standIns: map[string]*session{}, superusers: map[string]bool{}, created: map[Name]bool{},
+		rows: map[Name]int64{}}
+	if l.header, err = ReadHeader(l.scanner.r); err != nil {
+		return Result{}, err
+	}
+	l.Database = cmp.Or(o.Database, defaultDatabase)
+	if name := l.header.Database; name != "" {
+		if o.Suffix != "" || cmp.Or(o.Database, name) != name {
+			return Result{}, fmt.Errorf("this is a dump of the database %s, which cannot be loaded under another name", name)
+		}
+		l.Database = defaultDatabase
+	}
+	for _, t := range l.header.Tables {
+		l.tables[t.key()] = t
+	}
+	for _, name := range l.header.Shared {
+		l.shared[name.key()] = true
+	}
+	if l.first, err = l.connectSuperuser(ctx, l.Database); err != nil {
+		return Result{}, err
+	}
+	l.superuser = &session{PgConn: l.first}
+	defer func() { l.cleanUp(ctx, err != nil) }()
+	if err := l.dropAbandoned(ctx); err != nil {
+		return Result{}, err
+	}
+	for {
+		s, err := l.scanner.next()
+		if errors.Is(err, io.EOF) {
+			return l.finish(ctx)
+		}
+		if err != nil {
+			return Result{}, err
+		}
+		if err := l.dispatch(ctx, s); err != nil {
+			return Result{}, fmt.Errorf("%s %s: %w", strings.ToLower(s.kind), s.Name.Name, err)
+		}
+	}
+}
+
+// key returns the name as the comments of pg_dump spell it.
+func (n Name) key() Name { return Name{Schema: oneLine(n.Schema), Name: oneLine(n.Name)} }
+
+// connectSuperuser opens a session in which event triggers do not fire, as far as the server allows that.
+func (l *loader) connectSuperuser(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	conn, err := l.Connect(ctx, database, "", "")
+	if err != nil {
+		return nil, err
+	}
+	err = exec(ctx, conn, `SET session_replication_role = replica;
+		SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'event_triggers'`)
+	if err != nil {
+		return nil, errors.Join(err, conn.Close(ctx))
+	}
+	return conn, nil
+}
+
+// dispatch decides who runs a statement, and when.
+func (l *loader) dispatch(ctx context.Context, s statement) error {
+	table, changesOwner := l.tables[s.Name], changeOwnerPattern.MatchString(s.sql)
+	switch {
+	case s.sql == "BEGIN;" || s.sql == "COMMIT;":
+		return nil
+	case settingPattern.MatchString(s.sql):
+		l.settings = append(l.settings, s.sql)
+		return nil
+	case l.Suffix != "" && s.kind != "TABLE DATA":
+		return nil
+	case l.Suffix != "":
+		return l.copyUnderNewName(ctx, s)
+	case s.kind == "DATABASE" && !changesOwner:
+		return l.createDatabase(ctx, s)
+	case s.kind == "DATABASE" || slices.Contains(finalKinds, s.kind):
+		l.final = append(l.final, s)
+		return nil
+	case slices.Contains(superuserKinds, s.kind):
+		return l.run(ctx, l.superuser, s)
+	}
+	isSuperuser, err := l.isSuperuser(ctx, s.owner)
+	if err != nil {
+		return err
+	}
+	// A partition joins a live table only when it is complete, because a failed load would drop the rows that it has received.
+	attachesToLiveTable := s.kind == "TABLE ATTACH" && table.HasOutsideParent
+	fillsExtension := (s.kind == "TABLE DATA" || s.kind == "SEQUENCE SET") && !l.created[s.Name]
+	switch {
+	case isSuperuser && (fillsExtension || slices.Contains(routineKinds, s.kind)):
+		return l.run(ctx, l.superuser, s)
+	case attachesToLiveTable && table.IsTrusted, changesOwner && l.isShared(s):
+		l.final = append(l.final, s)
+	case attachesToLiveTable, s.kind == "MATERIALIZED VIEW DATA" && !isSuperuser:
+		l.late = append(l.late, s)
+	case !changesOwner:
+		return l.runAsStandIn(ctx, s)
+	}
+	return nil
+}
+
+func (l *loader) createDatabase(ctx context.Context, s statement) error {
+	if err := l.applySettings(ctx, l.superuser); err != nil {
+		return err
+	}
+	if _, err := query(ctx, l.first, s.sql); err != nil {
+		return err
+	}
+	conn, err := l.connectSuperuser(ctx, l.header.Database)
+	if err == nil {
+		l.Database, l.superuser = l.header.Database, &session{PgConn: conn}
+	}
+	return err
+}
+
+// copyUnderNewName redirects a table's data to the table that Options.Suffix names.
+func (l *loader) copyUnderNewName(ctx context.Context, s statement) error {
+	const maxNameLength = 63 // PostgreSQL would truncate a longer name.
+	table := l.tables[s.Name]
+	root := l.tables[table.Root.key()]
+	if len(root.Name.Name+l.Suffix) > maxNameLength {
+		return fmt.Errorf("the name %s is too long", root.Name.Name+l.Suffix)
+	}
+	name := quote(root.Schema) + "." + quote(root.Name.Name+l.Suffix)
+	create := statement{Name: root.key(), kind: "TABLE", owner: root.Owner, sql: "CREATE TABLE " + name + " (" + root.Columns + ")"}
+	if !l.created[root.key()] {
+		if err := l.runAsStandIn(ctx, create); err != nil {
+			return err
+		}
+		if l.isShared(create) {
+			l.final = append(l.final, statement{sql: "ALTER TABLE " + name + " OWNER TO " + quote(root.Owner)})
+		}
+	}
+	s.sql = "COPY " + name + strings.TrimPrefix(s.sql, "COPY "+table.Quoted)
+	return l.runAsStandIn(ctx, s)
+}
+
+// isShared reports whether a statement belongs to an object in Header.Shared.
+func (l *loader) isShared(s statement) bool {
+	if slices.Contains(tablePartKinds, s.kind) {
+		for i, c := range s.Name.Name {
+			if c == ' ' && l.shared[Name{Schema: s.Schema, Name: s.Name.Name[:i]}] {
+				return true
+			}
+		}
+		return false
+	}
+	return l.shared[s.Name]
+}
+
+func (l *loader) runAsStandIn(ctx context.Context, s statement) error {
+	owner := s.owner
+	if l.isShared(s) {
+		owner = sharedOwner
+	}
+	standIn, err := l.standIn(ctx, owner)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(relationKinds, s.kind) && strings.HasPrefix(s.sql, "CREATE ") {
+		standIn.relations++
+	}
+	if s.kind == "TABLE" || s.kind == "SEQUENCE" {
+		l.created[s.Name] = true
+	}
+	if table := l.tables[s.Name]; table.IsTrusted && s.kind == "TABLE" && strings.Contains(s.sql, "\nINHERITS (") {
+		// Only the owner of the parent can create its child.
+		if err := l.run(ctx, l.superuser, s); err != nil {
+			return err
+		}
+		return exec(ctx, l.superuser.PgConn, "ALTER TABLE "+table.Quoted+" OWNER TO "+standIn.role)
+	}
+	return l.run(ctx, standIn, s)
+}
+
+// run runs a statement in the session's transaction. Consecutive statements of one session share a transaction, so the tables of
+// a single owner become visible only when they are complete.
+func (l *loader) run(ctx context.Context, in *session, s statement) error {
+	if err := l.begin(ctx, in, s.kind); err != nil {
+		return err
+	}
+	if s.kind == "TABLE DATA" {
+		tag, err := in.CopyFrom(ctx, &copyData{r: l.scanner.r}, s.sql)
+		l.rows[s.Name] = tag.RowsAffected()
+		return err
+	}
+	isOptional := slices.Contains(optionalKinds, s.kind) || s.kind == "TABLE ATTACH" && l.tables[s.Name].HasOutsideParent
+	if !isOptional && s.kind != "ACL" && !slices.Contains(prerequisiteKinds, s.kind) {
+		_, err := query(ctx, in.PgConn, s.sql)
+		return err
+	}
+	if err := exec(ctx, in.PgConn, "SAVEPOINT entry"); err != nil {
+		return err
+	}
+	_, err := query(ctx, in.PgConn, s.sql)
+	var refusal *pgconn.PgError
+	if !errors.As(err, &refusal) {
+		return cmp.Or(err, exec(ctx, in.PgConn, "RELEASE entry"))
+	}
+	exists := slices.Contains([]string{"42P06", "42710", "42723"}, refusal.Code)
+	lacksRole := refusal.Code == "42704" && strings.HasPrefix(s.sql, "GRANT ")
+	if !isOptional && !exists && !lacksRole {
+		return err
+	}
+	l.OnWarning(fmt.Sprintf("skipped the following statement: %s\n  %s", refusal.Message, s.sql))
+	return exec(ctx, in.PgConn, "ROLLBACK TO entry; RELEASE entry")
+}
+
+// begin makes sure that the session has the open transaction, and the dump's settings.
+func (l *loader) begin(ctx context.Context, s *session, kind string) error {
+	if l.current != s {
+		if err := l.commit(ctx); err != nil {
+			return err
+		}
+		if s.grantedAt != kind {
+			l.grant(ctx, s)
+			s.grantedAt = kind
+		}
+		if err := exec(ctx, s.PgConn, "BEGIN"); err != nil {
+			return err
+		}
+		l.current = s
+	}
+	return l.applySettings(ctx, s)
+}
+
+func (l *loader) applySettings(ctx context.Context, s *session) error {
+	for ; s.settings < len(l.settings); s.settings++ {
+		if _, err := query(ctx, s.PgConn, l.settings[s.settings]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *loader) commit(ctx context.Context) error {
+	s := l.current
+	if l.current = nil; s == nil {
+		return nil
+	}
+	return exec(ctx, s.PgConn, "COMMIT")
+}
+
+// finish checks the row counts, and completes the load.
+func (l *loader) finish(ctx context.Context) (Result, error) {
+	result := Result{Database: l.Database, Rows: map[string]int64{}}
+	for name, t := range l.tables {
+		if t.Rows != nil && *t.Rows != l.rows[name] {
+			return Result{}, fmt.Errorf("table %s has received %d rows, but had %d in the copy", t.Quoted, l.rows[name], *t.Rows)
+		}
+		if l.created[t.Root.key()] {
+			result.Rows[t.Root.Schema+"."+t.Root.Name+l.Suffix] += l.rows[name]
+		}
+	}
+	if err := l.begin(ctx, l.superuser, ""); err != nil {
+		return Result{}, err
+	}
+	if err := l.reassign(ctx); err != nil {
+		return Result{}, err
+	}
+	for _, s := range l.final {
+		if err := l.run(ctx, l.superuser, s); err != nil {
+			return Result{}, fmt.Errorf("%s: %w", s.sql, err)
+		}
+	}
+	if err := l.commit(ctx); err != nil {
+		return Result{}, err
+	}
+	for _, s := range l.late {
+		if err := cmp.Or(l.runAsStandIn(ctx, s), l.commit(ctx)); err != nil {
+			l.OnWarning(fmt.Sprintf("skipped the following statement: %v\n  %s", err, s.sql))
+		}
+	}
+	return result, nil
+}
