@@ -285,6 +285,23 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
+func TestOldestBackupExpiresOnlyIfAnotherIsUsable(t *testing.T) {
+	w := newWorld(t)
+	first, differential := w.backUp(true), w.backUp(false)
+	_, _, err := w.survey().oldest()
+	require.Error(t, err)
+
+	second := w.backUp(true)
+	labels, isTested, err := w.survey().oldest()
+	require.NoError(t, err)
+	require.Equal(t, []string{first.Label, differential.Label}, labels)
+	require.False(t, isTested)
+
+	w.damage(second)
+	_, _, err = w.survey().oldest()
+	require.Error(t, err)
+}
+
 func TestRecordTest(t *testing.T) {
 	for name, c := range map[string]struct {
 		result               func(b backup.Backup, later wal.LSN) api.RestoreTestResult

@@ -76,11 +76,7 @@ func (j job) planTest(ctx context.Context) (backup.Recovery, error) {
 	if err != nil {
 		return backup.Recovery{}, err
 	}
-	recovery, err := j.surveyor.planRecovery(ctx, inv, backup.Target{})
-	if newest, _ := last(inv.entries); err != nil && newest.Unusable != "" {
-		err = fmt.Errorf("backup %s is not usable because %s: %w", newest.Label, newest.Unusable, err)
-	}
-	return recovery, err
+	return j.surveyor.planRecovery(ctx, inv, backup.Target{})
 }
 
 // runTestSomewhere runs a test on the first standby that accepts it, or else on the primary.

@@ -501,6 +501,8 @@ func (s *scheduler) startNextJob(ctx context.Context) {
 	jobs := s.inventory.schedule(settings.Backups.Policy.WithDefaults())
 	if !slices.ContainsFunc(jobs, func(job due) bool { return job.kind == backup.JobExpiry }) {
 		s.postponedExpiry = nil
+		// No later expiry would clear the failure.
+		s.failures = slices.DeleteFunc(s.failures, func(j backup.Job) bool { return j.Kind == backup.JobExpiry })
 		// The files of a backup that a failover has interrupted may be what fills the repository.
 		if errors.Is(s.writeErr, backup.ErrFull) && !s.hasExpiredWhileFull {
 			jobs = []due{{kind: backup.JobExpiry, reason: "the repository is full"}}

@@ -41,6 +41,8 @@ func (c *cluster) awaitFault(want backup.Fault) backup.Status {
 func TestRepositoryFaults(t *testing.T) {
 	c, keyFile := initWithBackups(t, "--set", "ttl=60")
 	pg1 := c.Members[0]
+	pg2 := c.Join("pg2")
+	c.AwaitHealthy()
 	c.awaitTestedFullBackup(1)
 	chmod := func(args ...string) { require.NoError(t, exec.Command("chmod", append(args, c.repository)...).Run()) }
 	t.Cleanup(func() { chmod("-R", "u+rwX") })
@@ -64,8 +66,8 @@ func TestRepositoryFaults(t *testing.T) {
 	for _, dir := range []string{"backup/pgregent", "archive/pgregent"} {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.repository, dir)))
 	}
-	pg1.Stop()
-	pg1.Start()
+	c.run("switchover", "--candidate", "pg2", "--force")
+	require.Same(t, pg2, c.AwaitHealthy())
 	c.awaitFault(backup.FaultEmptied)
 	require.NoDirExists(t, filepath.Join(c.repository, "backup/pgregent"))
 
@@ -81,9 +83,12 @@ func TestRepositoryFaults(t *testing.T) {
 
 	t.Log(c.run("backup", "enable", "--force"))
 	c.Exec("INSERT INTO orders VALUES (2)")
-	switchAndAwaitArchive(t, pg1)
+	switchAndAwaitArchive(t, pg2)
 	require.Empty(t, c.awaitFault("").Defects)
+	out, _ := pg2.Command("check", "--format=json")
+	require.NotRegexp(t, `"code": "(archive|repository|backup|restore)`, out)
 	pg1.Kill()
+	pg2.Kill()
 	c.Init("new1", "--restore", c.repository, "--key-file", keyFile).AwaitValue("SELECT sum(id) FROM orders", "3")
 }
 
