@@ -273,6 +273,10 @@ pgregent backup run --full`,
 	"pgregent backup test": `
 pgregent backup test`,
 
+	"pgregent backup expire": `
+pgregent backup expire
+pgregent backup expire --oldest`,
+
 	"pgregent backup set": `
 pgregent backup set --retention 30 --interval 6h
 pgregent backup set --test-database shop --test-query "SELECT count(*) > 0 FROM orders"`,

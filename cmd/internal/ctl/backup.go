@@ -84,8 +84,8 @@ the first backup and its restore test.
 The repository is encrypted. Unless you give a key, one is generated and shown. For S3, the credentials, the region and
 the endpoint default to the AWS_* variables of this command.
 
-Repeat the command to continue after an interruption, to replace credentials, or to create a repository again whose files
-were deleted. REPOSITORY may then be omitted.`
+Repeat the command to continue after an interruption, to replace credentials, or to create a repository again whose
+files were deleted. REPOSITORY may then be omitted.`
 	c.Args = cobra.MaximumNArgs(1)
 	c.PreRunE = func(_ *cobra.Command, args []string) (err error) {
 		if o.Policy, err = policy.Change(); err != nil {
