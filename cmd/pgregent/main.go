@@ -7,7 +7,11 @@
 // The implementation is in package [github.com/pgregent/pgregent/cmd/daemon].
 package main
 
-import "github.com/pgregent/pgregent/cmd/daemon"
+import (
+	_ "time/tzdata" // The schedule of the backups has a zone, and container images often lack the database.
+
+	"github.com/pgregent/pgregent/cmd/daemon"
+)
 
 // version is set at link time with -X main.version.
 var version string

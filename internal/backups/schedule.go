@@ -42,8 +42,8 @@ func (inv *inventory) nextBackup(p backup.Policy) due {
 		next.reason = "the cluster was restored from the repository"
 	default:
 		next.reason = "scheduled"
-		next.at = latest.StartedAt.Add(p.Interval)
-		if fullAt := base.StartedAt.Add(p.FullInterval); !fullAt.After(next.at) {
+		next.at = nextRun(p, latest.StartedAt, p.Interval)
+		if fullAt := nextRun(p, base.StartedAt, p.FullInterval); !fullAt.After(next.at) {
 			next.at, next.full = fullAt, true
 		}
 		return next
@@ -51,7 +51,7 @@ func (inv *inventory) nextBackup(p backup.Policy) due {
 	// If the database itself is corrupt, or the test query is wrong, every backup is flawed. Replacing each at once would fill
 	// the repository.
 	if inv.flawedFullBackupsInARow() > 1 {
-		next.at = newest.StartedAt.Add(p.Interval)
+		next.at = nextRun(p, newest.StartedAt, p.Interval)
 	}
 	return next
 }

@@ -19,7 +19,6 @@ import (
 
 const (
 	segmentSize = wal.LSN(1 << 20)
-	day         = 24 * time.Hour
 )
 
 // world is a model of a primary and its repository. It implements the parts of backup.Repository and WALScanner that the

@@ -15,6 +15,11 @@ type Policy struct {
 	// default 7 days.
 	Interval     time.Duration `json:"interval_ns,omitempty"`
 	FullInterval time.Duration `json:"full_interval_ns,omitempty"`
+	// At is the time of day from which both intervals count, in the form of [TimeOfDayLayout]. Intervals of more than a day are
+	// then rounded down to whole days. By default, an interval counts from the last backup.
+	At string `json:"at,omitempty"`
+	// Zone is the IANA time zone of At, such as Europe/Berlin. The default is UTC.
+	Zone string `json:"zone,omitempty"`
 	// TestInterval is the longest time between two restore tests, by default 7 days. Every full backup is also tested.
 	TestInterval time.Duration `json:"test_interval_ns,omitempty"`
 	TestQuery    Query         `json:"test_query,omitzero"`
@@ -23,6 +28,9 @@ type Policy struct {
 	// CloneFromRepository makes new replicas restore a backup instead of copying the primary.
 	CloneFromRepository bool `json:"clone_from_repository,omitempty"`
 }
+
+// TimeOfDayLayout is the layout of [Policy.At] for package time.
+const TimeOfDayLayout = "15:04"
 
 // WithDefaults returns p with the defaults in place of its zero durations.
 func (p Policy) WithDefaults() Policy {
@@ -34,7 +42,8 @@ func (p Policy) WithDefaults() Policy {
 	return p
 }
 
-// Validate returns an error if a duration is neither zero nor at least a second, or if TestQuery has only a database.
+// Validate returns an error if a duration is neither zero nor at least a second, if At or Zone is malformed, if there is a Zone
+// without At, or if TestQuery has only a database.
 func (p Policy) Validate() (err error) {
 	check := func(name string, d time.Duration) {
 		if d != 0 && d < time.Second {
@@ -45,6 +54,12 @@ func (p Policy) Validate() (err error) {
 	check("interval", p.Interval)
 	check("interval of full backups", p.FullInterval)
 	check("interval of restore tests", p.TestInterval)
+	if _, parseErr := time.Parse(TimeOfDayLayout, p.At); parseErr != nil && (p.At != "" || p.Zone != "") {
+		err = errors.Join(err, fmt.Errorf("the time of day is %q, expected hours and minutes, such as 02:00", p.At))
+	}
+	if _, zoneErr := time.LoadLocation(p.Zone); zoneErr != nil || p.Zone == "Local" { // The members' own zones may differ.
+		err = errors.Join(err, fmt.Errorf("the time zone is %q, expected a name such as UTC or Europe/Berlin", p.Zone))
+	}
 	if p.TestQuery.Database != "" && p.TestQuery.SQL == "" {
 		err = errors.Join(err, errors.New("the test query has a database but no SQL"))
 	}
@@ -56,6 +71,8 @@ type PolicyChange struct {
 	Retention           *time.Duration `json:"retention_ns,omitempty"`
 	Interval            *time.Duration `json:"interval_ns,omitempty"`
 	FullInterval        *time.Duration `json:"full_interval_ns,omitempty"`
+	At                  *string        `json:"at,omitempty"`
+	Zone                *string        `json:"zone,omitempty"`
 	TestInterval        *time.Duration `json:"test_interval_ns,omitempty"`
 	TestQuery           *Query         `json:"test_query,omitempty"`
 	FromStandby         *bool          `json:"from_standby,omitempty"`
@@ -68,6 +85,8 @@ func (c PolicyChange) Apply(p Policy) Policy {
 		Retention:           *cmp.Or(c.Retention, &p.Retention),
 		Interval:            *cmp.Or(c.Interval, &p.Interval),
 		FullInterval:        *cmp.Or(c.FullInterval, &p.FullInterval),
+		At:                  *cmp.Or(c.At, &p.At),
+		Zone:                *cmp.Or(c.Zone, &p.Zone),
 		TestInterval:        *cmp.Or(c.TestInterval, &p.TestInterval),
 		TestQuery:           *cmp.Or(c.TestQuery, &p.TestQuery),
 		FromStandby:         *cmp.Or(c.FromStandby, &p.FromStandby),

@@ -36,7 +36,7 @@ func changeProtectedSettings(c *client) {
 func backUpAndRestore(c *client) {
 	const (
 		policy = `{"retention_ns": 604800000000000, "interval_ns": 86400000000000, "full_interval_ns": 604800000000000,
-			"test_interval_ns": 604800000000000, "test_query": {"sql": "SELECT true"}, "from_standby": true,
+			"at": "02:00", "zone": "UTC", "test_interval_ns": 604800000000000, "test_query": {"sql": "SELECT true"}, "from_standby": true,
 			"clone_from_repository": true}`
 		recovery = `{"archive_end": "0/3", "target": {}, "branch": {"system_id": "7"}, "backup": {"label": "b1",
 			"system_id": "7", "major": 18, "size": 2, "stored_size": 1,

@@ -148,6 +148,7 @@ type PolicyFlags struct {
 	flags  *pflag.FlagSet
 	prefix string
 	policy backup.Policy
+	at     string
 }
 
 // Add adds the flags to f. prefix, such as "backup-", precedes their names.
@@ -156,6 +157,7 @@ func (p *PolicyFlags) Add(f *pflag.FlagSet, prefix string) {
 	f.Var((*period)(&p.policy.Retention), prefix+"retention", "how many `days` back the cluster can be restored (initially 7)")
 	f.Var((*period)(&p.policy.Interval), prefix+"interval", "`time` between two backups, such as 6h or 2d (initially 1d)")
 	f.Var((*period)(&p.policy.FullInterval), prefix+"full-interval", "`time` between two full backups (initially 7d)")
+	f.StringVar(&p.at, prefix+"at", "", "`time` of day and zone of the backups, such as '02:00 Europe/Berlin' (default zone UTC); empty removes it")
 	f.Var((*period)(&p.policy.TestInterval), prefix+"test-interval", "longest `time` between two restore tests (initially 7d)")
 	f.StringVar(&p.policy.TestQuery.SQL, prefix+"test-query", "", "`SQL` that must return true in a restore test; empty removes it")
 	f.StringVar(&p.policy.TestQuery.Database, prefix+"test-database", "", "`database` of the test query (default postgres)")
@@ -166,6 +168,7 @@ func (p *PolicyFlags) Add(f *pflag.FlagSet, prefix string) {
 // Change returns the flags that were given.
 func (p *PolicyFlags) Change() (backup.PolicyChange, error) {
 	given := func(name string) bool { return p.flags.Changed(p.prefix + name) }
+	p.policy.At, p.policy.Zone, _ = strings.Cut(strings.Join(strings.Fields(p.at), " "), " ")
 	if err := p.policy.Validate(); err != nil {
 		return backup.PolicyChange{}, usageError{err}
 	}
@@ -173,6 +176,8 @@ func (p *PolicyFlags) Change() (backup.PolicyChange, error) {
 		Retention:           pointerIf(given("retention"), p.policy.Retention),
 		Interval:            pointerIf(given("interval"), p.policy.Interval),
 		FullInterval:        pointerIf(given("full-interval"), p.policy.FullInterval),
+		At:                  pointerIf(given("at"), p.policy.At),
+		Zone:                pointerIf(given("at"), p.policy.Zone),
 		TestInterval:        pointerIf(given("test-interval"), p.policy.TestInterval),
 		TestQuery:           pointerIf(given("test-query"), p.policy.TestQuery),
 		FromStandby:         pointerIf(given("from-standby"), p.policy.FromStandby),

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -149,6 +150,9 @@ func describePolicy(p backup.Policy) string {
 	every := func(d time.Duration) string { return "every " + strings.TrimPrefix(formatPeriod(d), "1 ") }
 	text := fmt.Sprintf("Restorable for %s, with a backup %s, a full one %s, and a restore test at least %s",
 		formatPeriod(p.Retention), every(p.Interval), every(p.FullInterval), every(p.TestInterval))
+	if p.At != "" {
+		text += "; backups begin at " + p.At + " " + cmp.Or(p.Zone, "UTC")
+	}
 	if p.TestQuery.SQL != "" {
 		text += "; the test runs a query"
 	}
