@@ -8,12 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	repository = sharedDir + "/backups"
+	repository = backupsDir + "/main"
 	// recoveryTimeout is how long the cluster may take to regain its redundancy after the faults have ended.
 	recoveryTimeout = 3 * time.Minute
 )
@@ -27,6 +28,8 @@ type cluster struct {
 	deb     string // the package that the members were last given
 	leader  *machine
 	trusted atomic.Pointer[x509.CertPool] // the clients' CAs
+
+	repositoryMu sync.Mutex // held during a fault of the repository
 }
 
 func newCluster(o *options) *cluster {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A fault affects one member's machine until heal is called.
+// A fault affects one member's machine, or the repository, until heal is called.
 type fault struct {
 	name   string
 	inject func(c *cluster, m *machine, rng *rand.Rand) (heal func() error, err error)
@@ -21,6 +21,10 @@ type fault struct {
 	isAlone bool
 	// hitsAllMachines keeps other faults away.
 	hitsAllMachines bool
+	// hitsRepository makes the round wait for the backups too.
+	hitsRepository bool
+	// repair is what an operator has to do once all faults of the round have ended, or nil.
+	repair func(*cluster) error
 }
 
 func faults() []fault {
@@ -66,6 +70,9 @@ func faults() []fault {
 			return m.disk.resume, m.disk.hang()
 		}},
 		{name: "full disk", inject: func(_ *cluster, m *machine, _ *rand.Rand) (func() error, error) { return m.disk.fill() }},
+		repositoryFault("unreachable repository", denyAccess, nil),
+		repositoryFault("full repository", (*disk).fill, nil),
+		repositoryFault("emptied repository", emptyRepository, createRepositoryAgain),
 	}
 }
 

@@ -23,8 +23,9 @@ var bootScript string
 
 // The directories that all machines share.
 const (
-	sharedDir = "/mnt/shared"
-	reportDir = "/mnt/report"
+	sharedDir  = "/mnt/shared"
+	backupsDir = "/mnt/backups"
+	reportDir  = "/mnt/report"
 )
 
 // The packages in sharedDir. Without the option -previous-package, they are the same.
@@ -109,7 +110,8 @@ func (m *machine) boot() error {
 	defer func() { _ = cgroup.Close() }()
 	o := m.options
 	cmd := exec.Command("unshare", "--cgroup", "bash", "-c", bootScript, "boot.sh", o.system,
-		o.scratch+"/shared", sharedDir, "rw", o.report, reportDir, "rw", o.cache, o.cache, "ro")
+		o.scratch+"/shared", sharedDir, "rw", o.repositoryDisk().dir, backupsDir, "rw",
+		o.report, reportDir, "rw", o.cache, o.cache, "ro")
 	cmd.Dir, cmd.Stderr = m.disk.dir, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd()), Setsid: true,
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC}

@@ -165,6 +165,8 @@ func prepare(o *options) error {
 		func() error { return run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", o.scratch) },
 		func() error { return run("install", "-D", o.deb, o.scratch+"/shared/"+testedDeb) },
 		func() error { return run("install", cmp.Or(o.previousDeb, o.deb), o.scratch+"/shared/"+previousDeb) },
+		o.repositoryDisk().format,
+		o.repositoryDisk().mount,
 		startRouter)
 }
 

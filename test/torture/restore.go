@@ -4,7 +4,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 )
@@ -32,15 +31,8 @@ func (c *cluster) planRestoreInPlace(state string) ([]func() error, error) {
 
 // archiveAndPowerOff waits until all WAL is archived, saves the repository's key, and turns all members off.
 func (c *cluster) archiveAndPowerOff() error {
-	segment, err := c.queryPrimary("SELECT pg_walfile_name(pg_switch_wal())")
-	if err != nil {
+	if err := c.awaitArchive(); err != nil {
 		return err
-	}
-	err = retry(recoveryTimeout, func() error {
-		return c.leader.run("sh", "-c", `find "$0" -name "$1-*" ! -name '*.tmp' | grep .`, repository+"/archive", segment)
-	})
-	if err != nil {
-		return fmt.Errorf("the last WAL segment was not archived: %w", err)
 	}
 	key, err := c.leader.output("pgregent", "backup", "key")
 	if err != nil {

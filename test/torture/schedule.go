@@ -110,8 +110,19 @@ func (s *schedule) runRound(rng *rand.Rand) error {
 	if err := s.workload.awaitWrite(resumeTimeout); err != nil {
 		return fmt.Errorf("after the faults: %w", err)
 	}
+	for _, f := range chosen {
+		if f.repair == nil {
+			continue
+		}
+		if err := f.repair(c); err != nil {
+			return fmt.Errorf("after %s: %w", f.name, err)
+		}
+	}
 	if err := <-operationErr; err != nil {
 		return fmt.Errorf("%s: %w", op.name, err)
+	}
+	if slices.ContainsFunc(chosen, func(f fault) bool { return f.hitsRepository }) {
+		return inOrder(c.awaitHealthy, c.awaitBackups)
 	}
 	return c.awaitHealthy()
 }
