@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestDamagedBaseOfBlockIncrementalBackup checks that the next restore test finds damage on top of which a backup has succeeded,
-// and that a full backup follows.
-func TestDamagedBaseOfBlockIncrementalBackup(t *testing.T) {
+// useNewestPgBackRest gives the members that start afterward the newest pgBackRest instead of the system's.
+func useNewestPgBackRest(t *testing.T) {
+	t.Helper()
 	newest := os.Getenv("PGREGENT_PGBACKREST")
 	if newest == "" {
 		postgrestest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
@@ -22,6 +22,12 @@ func TestDamagedBaseOfBlockIncrementalBackup(t *testing.T) {
 	bin := t.TempDir()
 	require.NoError(t, os.Symlink(newest, filepath.Join(bin, "pgbackrest")))
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+}
+
+// TestDamagedBaseOfBlockIncrementalBackup checks that the next restore test finds damage on top of which a backup has succeeded,
+// and that a full backup follows.
+func TestDamagedBaseOfBlockIncrementalBackup(t *testing.T) {
+	useNewestPgBackRest(t)
 	c, _ := initWithBackups(t)
 	base := c.awaitTestedFullBackup(1).Backups[0]
 	require.True(t, base.BlockIncremental)

@@ -5,9 +5,11 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +18,8 @@ import (
 
 	"github.com/pgregent/pgregent/internal/testserver/azureserver"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
 // guideExample returns the lines of the example in a section of docs/tasks/backups.md.
@@ -68,6 +72,30 @@ func backUpAndRestoreAsInGuide(t *testing.T, heading, url string, documented, mo
 func TestAzureGuide(t *testing.T) {
 	azure := azureserver.Start(t)
 	backUpAndRestoreAsInGuide(t, "Azure", azure.URL("shop"), azure.Account(), azure.Endpoint())
+}
+
+func TestSFTPGuide(t *testing.T) {
+	sshd := os.Getenv("PGREGENT_SSHD")
+	if sshd == "" {
+		postgrestest.SkipOrFail(t, "sshd not found: run .ci/deps all")
+	}
+	useNewestPgBackRest(t)
+	dir, port := t.TempDir(), strconv.Itoa(postgrestest.FreePort(t))
+	for _, key := range []string{"/host", "/id"} {
+		require.NoError(t, exec.Command("ssh-keygen", "-t", "ecdsa", "-m", "PEM", "-N", "", "-f", dir+key).Run())
+	}
+	server := exec.CommandContext(t.Context(), sshd, "-D", "-f", os.DevNull, "-oListenAddress=127.0.0.1:"+port, "-oHostKey="+dir+"/host",
+		"-oAuthorizedKeysFile="+dir+"/id.pub", "-oStrictModes=no", "-oPidFile=none", "-oSubsystem=sftp "+os.Getenv("PGREGENT_SFTP_SERVER"))
+	require.NoError(t, server.Start())
+	t.Cleanup(func() { _ = server.Wait() }) // The test's context is canceled first.
+	require.True(t, initrig.Await(func() bool {
+		hosts, _ := exec.Command("ssh-keyscan", "-p", port, "127.0.0.1").Output()
+		return len(hosts) > 0 && os.WriteFile(dir+"/known_hosts", hosts, 0o600) == nil
+	}))
+	account, err := user.Current()
+	require.NoError(t, err)
+	backUpAndRestoreAsInGuide(t, "SFTP", "sftp://"+account.Username+"@127.0.0.1:"+port+dir+"/shop", map[string]string{
+		"sftp-private-key-file": dir + "/id", "sftp-public-key-file": dir + "/id.pub", "sftp-known-host": dir + "/known_hosts"}, nil)
 }
 
 // TestOffSiteCopyAndStaging replicates the repository of a running cluster, and creates a staging cluster from the read-only copy.
