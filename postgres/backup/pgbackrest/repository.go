@@ -3,11 +3,12 @@ package pgbackrest
 import (
 	"context"
 	"fmt"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // requestTimeout limits a command whose duration does not depend on the size of the database. pgBackRest's own timeouts do not
