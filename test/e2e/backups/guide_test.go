@@ -48,6 +48,9 @@ func TestBackupGuides(t *testing.T) {
 		line := regexp.MustCompile(`--to "[^"]*"`).ReplaceAllString(string(m[1]), target)
 		discardPattern := regexp.MustCompile(`--discard \w+`)
 		line = discardPattern.ReplaceAllString(line, discard)
+		if strings.HasSuffix(line, "--before-drop shop") {
+			c.Exec("DROP DATABASE shop WITH (FORCE)")
+		}
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir, cmd.Stdin = workDir, strings.NewReader("y\n")
 		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.anyMember().Config, "EDITOR=true",
