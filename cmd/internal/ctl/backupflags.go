@@ -157,7 +157,7 @@ func (p *PolicyFlags) Add(f *pflag.FlagSet, prefix string) {
 	f.Var((*period)(&p.policy.Retention), prefix+"retention", "how many `days` back the cluster can be restored (initially 7)")
 	f.Var((*period)(&p.policy.Interval), prefix+"interval", "`time` between two backups, such as 6h or 2d (initially 1d)")
 	f.Var((*period)(&p.policy.FullInterval), prefix+"full-interval", "`time` between two full backups (initially 7d)")
-	f.StringVar(&p.at, prefix+"at", "", "`time` of day and zone of the backups, such as '02:00 Europe/Berlin' (default zone UTC); empty removes it")
+	f.StringVar(&p.at, prefix+"at", "", "`time` of day of the backups, such as '02:00 Europe/Berlin'; empty removes it")
 	f.Var((*period)(&p.policy.TestInterval), prefix+"test-interval", "longest `time` between two restore tests (initially 7d)")
 	f.StringVar(&p.policy.TestQuery.SQL, prefix+"test-query", "", "`SQL` that must return true in a restore test; empty removes it")
 	f.StringVar(&p.policy.TestQuery.Database, prefix+"test-database", "", "`database` of the test query (default postgres)")

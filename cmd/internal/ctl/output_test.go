@@ -125,7 +125,7 @@ func (f *fixture) withBackups() *fixture {
 		"POST /backups":     `{"url":"/backups"}`,
 		"PATCH /backups":    `{}`,
 		"POST /backup-key":  `{"key":"secret"}`,
-		"POST /backup-jobs": `{"backup":{"label":"taken"},"test":{"label":"tested"}}`,
+		"POST /backup-jobs": `{"backup":{"label":"taken"},"test":{"label":"tested"},"expired":["old"]}`,
 		"GET /copies":       `{"copies":[{"id":"c1","member":"pg2","state":"ready","conn_string":"port=5433"}]}`,
 	}
 	f.respond = func(_, request string) (int, string) {
@@ -155,6 +155,7 @@ func TestJSONOutput(t *testing.T) {
 	cases := map[string]struct{ args, want string }{
 		"backup disable":     {"--dry-run", "leave /backups as it is"},
 		"backup enable":      {"/backups --dry-run", "have all members archive to /backups"},
+		"backup expire":      {"", "Removed old."},
 		"backup key":         {"", `"key": "secret"`},
 		"backup list":        {"", `"repository": "/backups"`},
 		"backup run":         {"", `"label": "taken"`},

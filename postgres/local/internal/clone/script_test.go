@@ -85,7 +85,7 @@ func TestBackupWithTablespaces(t *testing.T) {
 case "$*" in *restore) echo "it has begun" >&2; exit 3;; esac
 echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{"name":"t","destination":"`+dir+`/t"}]}]}]'
 `), 0o700))
-	cl.programs.Paths()["pgbackrest"] = program
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	m := postgres.Method{Name: "pgbackrest", Section: map[string]any{"stanza": "demo"}}
 	_, err := cl.cloneWithBackRest(t.Context(), m, postgres.Source{}, filepath.Join(dir, "new"), nil)
 	require.ErrorContains(t, err, "it has begun")
