@@ -54,6 +54,7 @@ func backUpAndRestore(c *client) {
 		{200, "PATCH /backups", policy},
 		{200, "GET /backups", ""},
 		{200, "POST /backup-jobs", `{"kind": "backup", "full": true}`},
+		{200, "POST /backup-jobs", `{"kind": "expiry", "oldest": true}`},
 		{200, "POST /backup-key", ""},
 		{200, "POST /repository-probe", `{"url": "/backups", "options": {}, "file": "probe"}`},
 		{200, "POST /restore-test", `{"generation": 1, "recovery": ` + recovery + `}`},
