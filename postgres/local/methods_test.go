@@ -463,6 +463,30 @@ exit $status
 	})
 }
 
+func TestBootstrapDoesNotEndInsideDropDatabase(t *testing.T) {
+	a, repo := archived(t)
+	a.sql("CREATE DATABASE shop")
+	a.sql("SELECT pg_sleep(1)") // pgBackRest selects a backup that has ended in an earlier second than the target.
+	at, lsn := a.sql("SELECT now()"), a.sql("SELECT pg_current_wal_insert_lsn()")
+	a.sql("DROP DATABASE shop")
+	a.archives()
+	restoreTo := func(kind, target string) (*rig, error) {
+		section := repo.section()
+		section[kind], section["target_inclusive"] = target, "false"
+		b := newRig(t, "15", func(c *Config) { c.Scope, c.Bootstrap = "other", postgres.Method{Name: "pgbackrest", Section: section} })
+		return b, b.Initdb(t.Context(), nil)
+	}
+
+	b, err := restoreTo("target_time", at)
+	require.ErrorContains(t, err, "database shop is invalid")
+	require.Equal(t, postgres.DataEmpty, b.Observe(t.Context()).Data)
+
+	b, err = restoreTo("target_lsn", lsn)
+	require.NoError(t, err)
+	b.start(postgres.RolePrimary, b.settings(), postgres.Upstream{})
+	b.sql("CREATE DATABASE copy TEMPLATE shop")
+}
+
 // TestDocumentedDeltaRestore runs the pgBackRest commands of "Point-in-time recovery" for a tablespace that is newer than the backup.
 func TestDocumentedDeltaRestore(t *testing.T) {
 	a, repo := archived(t)

@@ -129,6 +129,11 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	if err := b.checkReachedSegment(recovery.LastSegment); err != nil {
 		return err
 	}
+	if m.Command() == "" && recovery.Parameters["recovery_target_time"] != "" {
+		if err := b.runInSingleUserMode(ctx, checkNoInvalidDatabaseSQL); err != nil {
+			return err
+		}
+	}
 	if other {
 		if err := b.resetClusterIdentity(ctx, ownConfig); err != nil {
 			return err
@@ -158,6 +163,12 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	}
 	return fsutil.AppendLines(hba, b.cfg.BootstrapHBA...)
 }
+
+// checkNoInvalidDatabaseSQL fails if a recovery has ended inside DROP DATABASE. A recovery to a time goes on until the first later
+// commit, which may be that of a drop that has removed the files already. Other targets are exact.
+const checkNoInvalidDatabaseSQL = `DO $$ DECLARE d name; BEGIN FOR d IN SELECT datname FROM pg_database WHERE datconnlimit = -2 LOOP ` +
+	`RAISE 'database % is invalid, because the recovery has ended inside DROP DATABASE: replace target_time with a target_lsn ` +
+	`before the drop, which pg_waldump shows', d; END LOOP; END $$` + "\n"
 
 // checkReachedSegment returns an error if the recovery has ended before the named segment. PostgreSQL takes a missing or damaged
 // segment for the end of the archive. The last record may continue in a segment that was never archived, so the recovery need
