@@ -174,7 +174,7 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 			return result, err
 		case <-tick.C:
 			if status, err := c.leaderBackupStatus(ctx); err == nil {
-				reporter.report(status.Running)
+				reporter.report(status)
 			}
 			reporter.reportWait("the leader to read the repository, for at most 5 minutes")
 		}
@@ -185,12 +185,14 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 type jobReporter struct {
 	progress   ProgressFunc
 	running    *backup.Job
+	fault      string // what is wrong with the repository, which may be why nothing happens
 	last       backup.Job
 	reportedAt time.Time
 }
 
-func (r *jobReporter) report(job *backup.Job) {
-	if r.running = job; job == nil {
+func (r *jobReporter) report(status backup.Status) {
+	job := status.Running
+	if r.running, r.fault = job, status.RepositoryError; job == nil {
 		return
 	}
 	if !job.StartedAt.Equal(r.last.StartedAt) {
@@ -210,7 +212,10 @@ func (r *jobReporter) reportWait(what string) {
 		return
 	}
 	if job := r.running; job != nil {
-		what = fmt.Sprintf("the %s on %s, until %s at the latest", job.Kind, job.Member, job.Deadline.Local().Format("2006-01-02 15:04 MST"))
+		what = fmt.Sprintf("the %s on %s, which began %v ago", job.Kind, job.Member, time.Since(job.StartedAt).Round(time.Second))
+		if r.fault != "" {
+			what += "; " + r.fault
+		}
 	}
 	r.progress.reportStep("waiting for " + what)
 	r.reportedAt = time.Now()

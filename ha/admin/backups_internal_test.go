@@ -21,5 +21,5 @@ func TestEnableWaitsForATestAfterAGap(t *testing.T) {
 
 func TestEmptyJobProgressIsNotReported(t *testing.T) {
 	r := jobReporter{last: backup.Job{Progress: "restoring"}, progress: func(p Progress) { t.Errorf("reported %+v", p) }}
-	r.report(&backup.Job{})
+	r.report(backup.Status{Running: &backup.Job{}})
 }

@@ -217,7 +217,7 @@ func (c *Client) awaitTestedBackup(ctx context.Context, progress ProgressFunc) (
 			}
 			err = fmt.Errorf("the leader starts no backup: %s", cmp.Or(status.RepositoryError, status.Waiting, "see its log"))
 		}
-		reporter.report(status.Running)
+		reporter.report(status)
 		if status.Running != nil {
 			activeAt = time.Now()
 		}

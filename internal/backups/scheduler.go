@@ -555,7 +555,6 @@ func (s *scheduler) startJob(ctx context.Context, settings protected.Settings, n
 	ctx, cancel := context.WithTimeout(ctx, max(minJobTimeout, settings.Backups.Policy.WithDefaults().FullInterval))
 	running := &runningJob{finished: make(chan outcome, 1), requester: requester, cancel: cancel,
 		Job: backup.Job{Kind: next.kind, Member: s.Member.Report().Name, Reason: next.reason, StartedAt: time.Now()}}
-	running.Deadline, _ = ctx.Deadline()
 	s.running = running
 	s.hasExpiredWhileFull = next.kind == backup.JobExpiry && s.writeErr != nil
 	s.progress.Store(nil)

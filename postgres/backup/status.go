@@ -145,7 +145,6 @@ type Job struct {
 	Member    string    `json:"member"`
 	Reason    string    `json:"reason,omitempty"` // why it was started
 	StartedAt time.Time `json:"started_at"`
-	Deadline  time.Time `json:"deadline,omitzero"` // when it is canceled
 	Error     string    `json:"error,omitempty"`
 	// Progress describes the current step of a running job. The DCS does not have it.
 	Progress string `json:"progress,omitempty"`
