@@ -58,7 +58,7 @@ func (r *repository) createStanza(ctx context.Context) error {
 		return err
 	}
 	for _, dir := range []string{backupRoot, archiveRoot} {
-		if _, err := r.request(ctx, "repo-rm", "--recurse", dir); err != nil {
+		if err := r.remove(ctx, dir); err != nil {
 			return err
 		}
 	}

@@ -47,7 +47,7 @@ func (r *repository) Expire(ctx context.Context, labels []string) error {
 	// appears to be complete.
 	for _, label := range slices.Backward(expired) {
 		for _, name := range []string{manifestCopyName, manifestName, ""} {
-			if _, err := r.request(ctx, "repo-rm", "--recurse", path.Join(backupRoot, label, name)); err != nil {
+			if err := r.remove(ctx, path.Join(backupRoot, label, name)); err != nil {
 				return err
 			}
 		}
@@ -71,7 +71,7 @@ func (r *repository) expireWAL(ctx context.Context, info backrest.Stanza) error 
 		return err
 	}
 	for _, obsolete := range obsoleteWAL(info, files) {
-		if _, err := r.request(ctx, "repo-rm", "--recurse", archiveRoot+"/"+obsolete); err != nil {
+		if err := r.remove(ctx, archiveRoot+"/"+obsolete); err != nil {
 			return err
 		}
 	}

@@ -65,6 +65,29 @@ func TestBackupWithOnlyTheCopyOfItsManifestIsKept(t *testing.T) {
 	})
 }
 
+func TestRemovalStaysInsideTheRepository(t *testing.T) {
+	forEachVersion(t, func(t *testing.T, program string) {
+		r := newRig(t, program, nil)
+		r.startCluster()
+		b := r.backup(true)
+		outside := t.TempDir()
+		canary := filepath.Join(outside, "canary")
+		r.must(os.WriteFile(canary, nil, 0o600))
+		link := filepath.Join(r.at.URL, backupRoot, "20200101-000000F")
+
+		r.must(os.Symlink(outside, link))
+		r.must(r.repo.Expire(r.ctx, nil))
+		r.wantBackups(b.Label)
+
+		r.must(os.Symlink(outside, link))
+		if r.repo.remove(r.ctx, backupRoot+"/20200101-000000F/canary") == nil {
+			t.Error("remove has followed a link out of the repository")
+		}
+		_, err := os.Stat(canary)
+		r.must(err)
+	})
+}
+
 func TestAttachAfterFilesWereDeleted(t *testing.T) {
 	forEachVersion(t, func(t *testing.T, program string) {
 		r := newRig(t, program, nil)

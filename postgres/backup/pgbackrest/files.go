@@ -120,7 +120,7 @@ func (r *repository) pushFile(ctx context.Context, dir, name string, data []byte
 		return push()
 	}
 	// The stanza's other half would prevent its creation, if only the archive was deleted.
-	if _, err := r.request(ctx, "repo-rm", "--recurse", "backup/"+filesStanza); err != nil {
+	if err := r.remove(ctx, "backup/"+filesStanza); err != nil {
 		return err
 	}
 	err = r.createPlaceholderStanza(ctx, dir)
@@ -150,11 +150,11 @@ func (r *repository) RemoveFile(ctx context.Context, name string) error {
 		return err
 	}
 	if r.keepsCopies() {
-		if _, err := r.request(ctx, "repo-rm", filesDir+name+copySuffix); err != nil {
+		if err := r.remove(ctx, filesDir+name+copySuffix); err != nil {
 			return err
 		}
 	}
-	if _, err := r.request(ctx, "repo-rm", filesDir+name); err != nil {
+	if err := r.remove(ctx, filesDir+name); err != nil {
 		return err
 	}
 	// Some object stores go on listing a directory whose objects are gone, and stanza-create would then refuse to run again.
@@ -167,7 +167,7 @@ func (r *repository) RemoveFile(ctx context.Context, name string) error {
 	}
 	// WriteFile needs only archive.info, which goes last, so an interruption does no harm.
 	for _, dir := range []string{path.Clean(filesDir), "backup/" + filesStanza, "archive/" + filesStanza} {
-		if _, err := r.request(ctx, "repo-rm", "--recurse", dir); err != nil {
+		if err := r.remove(ctx, dir); err != nil {
 			return err
 		}
 	}

@@ -95,7 +95,7 @@ func (r *repository) protectLatestBackup(ctx context.Context) error {
 
 // removeFailedBackups removes the directories of the backups that were never completed.
 func (r *repository) removeFailedBackups(ctx context.Context, info backrest.Stanza, manifests manifestSet) error {
-	out, err := r.request(ctx, "repo-ls", "--filter=^[0-9]{8}-[0-9]{6}F", backupRoot)
+	out, err := r.request(ctx, "repo-ls", "--filter=^[0-9]{8}-[0-9]{6}F[-_0-9DI]*$", backupRoot)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (r *repository) removeFailedBackups(ctx context.Context, info backrest.Stan
 		if isListed || manifests.stateOf(label) == "" {
 			continue
 		}
-		if _, err := r.request(ctx, "repo-rm", "--recurse", backupRoot+"/"+label); err != nil {
+		if err := r.remove(ctx, backupRoot+"/"+label); err != nil {
 			return err
 		}
 	}

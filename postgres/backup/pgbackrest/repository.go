@@ -2,7 +2,9 @@ package pgbackrest
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
@@ -47,6 +49,40 @@ func (r *repository) request(ctx context.Context, args ...string) ([]byte, error
 		args = append(args, "--io-timeout=15")
 	}
 	return r.execute(ctx, backrest.Invocation{Args: args, Timeout: requestTimeout})
+}
+
+// remove removes a file or a directory of the repository, if it exists.
+//
+// In a local directory, whoever can write to the repository could plant a symbolic link to the member's own files, so the removal is
+// confined to the repository. It runs in the background, because a system call on a mount that hangs cannot be canceled.
+func (r *repository) remove(ctx context.Context, name string) error {
+	storage := r.config.location.storage
+	if storage["type"] != "posix" && storage["type"] != "cifs" {
+		_, err := r.request(ctx, "repo-rm", "--recurse", name)
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	done := make(chan error, 1)
+	go func() {
+		root, err := os.OpenRoot(storage["path"])
+		if err == nil {
+			err = errors.Join(root.RemoveAll(name), root.Close())
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("remove %s from the repository: %w", name, ctx.Err())
+	}
 }
 
 const stanzaOption = "--stanza=" + stanza

@@ -75,7 +75,7 @@ func (r *repository) verifyWithLeadingSegment(ctx context.Context, info backrest
 	if len(files) == 0 {
 		return nil, cmp.Or(err, backup.ErrNotFound)
 	}
-	defer func() { _, _ = r.request(ctx, "repo-rm", "--recurse", archive+"/"+leadingSegment[:16]) }() // So does the next expiry.
+	defer func() { _ = r.remove(ctx, archive+"/"+leadingSegment[:16]) }() // So does the next expiry.
 	err = r.withTempDir(func(dir string) error {
 		file := filepath.Join(dir, leadingSegment)
 		if err := r.FetchWAL(ctx, current.SystemID.String(), files[len(files)-1].name()[:segmentNameLength], file); err != nil {
