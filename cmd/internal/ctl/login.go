@@ -3,9 +3,16 @@ package ctl
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -14,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/hostcache"
 	"github.com/pgregent/pgregent/internal/pgenv"
+	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // queryParameters runs a query about parameters on a member's PostgreSQL server and returns the rows as text.
@@ -48,6 +56,9 @@ func (s *session) connectForParameters(ctx context.Context, m admin.Member) (*pg
 	if err != nil {
 		return nil, err
 	}
+	if err := applyLibpqOnlyOptions(config, account); err != nil {
+		return nil, err
+	}
 	config.Password = account.Password
 	config.LookupFunc = hostcache.LookupHost
 	// These settings override the defaults of the server, the database and the role, which are meant for clients.
@@ -69,7 +80,7 @@ func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, 
 	for name, value := range map[string]string{
 		"dbname": database, "user": account.Username, "password": account.Password, "channel_binding": account.ChannelBinding,
 		"sslmode": account.SSLMode, "sslcert": account.SSLCert, "sslkey": account.SSLKey, "sslrootcert": account.SSLRootCert,
-		"sslnegotiation": account.SSLNegotiation,
+		"sslnegotiation": account.SSLNegotiation, "sslpassword": account.SSLPassword,
 	} {
 		if value != "" {
 			info += " " + name + "=" + quoteConnValue(value)
@@ -81,6 +92,9 @@ func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, 
 	}
 	config, err := parse(info)
 	if err != nil {
+		return nil, err
+	}
+	if err := applyLibpqOnlyOptions(config, account); err != nil {
 		return nil, err
 	}
 	// These settings override the defaults of the database, which its owner chooses.
@@ -95,6 +109,50 @@ func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, 
 		defer func() { _ = syscall.Seteuid(0) }()
 	}
 	return pgconn.ConnectConfig(ctx, config)
+}
+
+// applyLibpqOnlyOptions enforces the options that pgconn lacks: sslcrl, sslcrldir and gssencmode.
+func applyLibpqOnlyOptions(config *pgconn.Config, account local.Credentials) error {
+	if account.GSSEncMode == "require" && !filepath.IsAbs(config.Host) {
+		return errors.New("this command does not support gssencmode: require; give it a configuration file that uses TLS instead")
+	}
+	files := []string{account.SSLCRL}
+	if account.SSLCRLDir != "" {
+		hashed, _ := filepath.Glob(filepath.Join(account.SSLCRLDir, "*.r[0-9]*")) // as named by openssl rehash
+		files = append(files, hashed...)
+	}
+	verify := func(state tls.ConnectionState) error { return checkRevocation(state.PeerCertificates, files) }
+	for _, attempt := range append(config.Fallbacks, &pgconn.FallbackConfig{TLSConfig: config.TLSConfig}) {
+		if attempt.TLSConfig != nil {
+			attempt.TLSConfig.VerifyConnection = verify
+		}
+	}
+	return nil
+}
+
+// checkRevocation fails if one of the files revokes a certificate of the chain. Like libpq, it ignores a file that does not exist.
+func checkRevocation(chain []*x509.Certificate, files []string) error {
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+			list, err := x509.ParseDERCRL(block.Bytes) //nolint:staticcheck // Its successor rejects version 1, which openssl ca writes.
+			if err != nil {
+				return fmt.Errorf("read %s: %w", file, err)
+			}
+			var issuer pkix.Name
+			issuer.FillFromRDNSequence(&list.TBSCertList.Issuer)
+			for _, c := range chain {
+				isListed := func(e pkix.RevokedCertificate) bool { return e.SerialNumber.Cmp(c.SerialNumber) == 0 }
+				if c.Issuer.String() == issuer.String() && slices.ContainsFunc(list.TBSCertList.RevokedCertificates, isListed) {
+					return fmt.Errorf("%s revokes the server's certificate", file)
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // socketDirOf returns the directory of the Unix socket of the server that runs in dataDir, or "".
