@@ -25,6 +25,8 @@ type Header struct {
 	// Shared lists the tables, indexes, sequences and statistics of inheritance trees whose tables have different owners.
 	Shared []Name  `json:"shared,omitempty"`
 	Grants []Grant `json:"grants,omitempty"`
+	// Restricted lists the routines that have more rights than their caller, and that PUBLIC must not call.
+	Restricted []Routine `json:"restricted,omitempty"`
 	// Warnings say what the dump does not restore. Each may have several lines.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -50,6 +52,12 @@ type Table struct {
 	// and the functions and types that they use.
 	HasOutsideParent bool `json:"has_outside_parent,omitempty"`
 	IsTrusted        bool `json:"is_trusted,omitempty"`
+}
+
+// Routine is a function or a procedure. Its name includes the types of its arguments.
+type Routine struct {
+	Name
+	Quoted string `json:"quoted"`
 }
 
 // Grant is a privilege that is needed to create the objects of a role. The role itself may lack it, for example because a

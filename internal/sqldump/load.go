@@ -42,7 +42,8 @@ var (
 	// finalKinds need the real owners, or affect the running cluster.
 	finalKinds = []string{"ACL", "DEFAULT ACL", "COMMENT", "SECURITY LABEL", "PUBLICATION", "PUBLICATION TABLE",
 		"PUBLICATION TABLES IN SCHEMA", "SUBSCRIPTION", "EVENT TRIGGER", "DATABASE PROPERTIES"}
-	// routineKinds are created by the superuser if a superuser owns them, because they may be written in C.
+	// routineKinds are created by the superuser if a superuser owns them, because they may be written in C. That excludes
+	// those whose creation can run a user's code.
 	routineKinds = []string{"FUNCTION", "PROCEDURE", "AGGREGATE", "TYPE", "SHELL TYPE"}
 )
 
@@ -51,7 +52,7 @@ var (
 	optionalKinds = []string{"FK CONSTRAINT", "STATISTICS", "PUBLICATION TABLE", "PUBLICATION TABLES IN SCHEMA", "COMMENT",
 		"SEQUENCE OWNED BY", "MATERIALIZED VIEW DATA"}
 	// prerequisiteKinds may exist already, because the dump of another table has them too.
-	prerequisiteKinds = []string{"SCHEMA", "FUNCTION", "TYPE", "DOMAIN", "COLLATION"}
+	prerequisiteKinds = []string{"SCHEMA", "FUNCTION", "PROCEDURE", "TYPE", "DOMAIN", "COLLATION"}
 	// tablePartKinds have names that begin with the name of their table.
 	tablePartKinds = []string{"DEFAULT", "CONSTRAINT", "CHECK CONSTRAINT", "FK CONSTRAINT", "TRIGGER", "POLICY", "RULE"}
 	relationKinds  = []string{"TABLE", "FOREIGN TABLE", "VIEW", "MATERIALIZED VIEW"}
@@ -60,7 +61,10 @@ var (
 	changeOwnerPattern = regexp.MustCompile(`(?s)^ALTER .* OWNER TO (\w+|("[^"]*")+);$`)
 )
 
-const defaultDatabase = "postgres"
+const (
+	defaultDatabase = "postgres"
+	pgDumpRemedy    = "review the schema in a copy (pgregent restore --keep), and transfer the data from there with pg_dump"
+)
 
 type loader struct {
 	Options
@@ -76,7 +80,9 @@ type loader struct {
 	current    *session            // has the open transaction
 
 	settings []string
-	created  map[Name]bool // tables and sequences
+	schemas  map[string]string // names by OID
+	existing statement         // the latest one that was skipped because its object exists
+	created  map[Name]bool     // tables and sequences
 	rows     map[Name]int64
 	final    []statement // for the superuser, in the transaction that completes the load
 	late     []statement // for the stand-ins, after that transaction
@@ -87,7 +93,7 @@ type loader struct {
 func Load(ctx context.Context, file io.Reader, o Options) (_ Result, err error) {
 	l := &loader{Options: o, scanner: scanner{r: bufio.NewReader(file)}, tables: map[Name]Table{},
 		shared: map[Name]bool{}, standIns: map[string]*session{}, superusers: map[string]bool{}, created: map[Name]bool{},
-		rows: map[Name]int64{}}
+		rows: map[Name]int64{}, schemas: map[string]string{}}
 	if l.header, err = ReadHeader(l.scanner.r); err != nil {
 		return Result{}, err
 	}
@@ -161,6 +167,13 @@ func (l *loader) dispatch(ctx context.Context, s statement) error {
 	case s.kind == "DATABASE" || slices.Contains(finalKinds, s.kind):
 		l.final = append(l.final, s)
 		return nil
+	case changesOwner && s.Name == l.existing.Name && s.kind == l.existing.kind:
+		// Anybody may have created the object, so it must not be given to the owner in the dump. For a stand-in, the statement
+		// succeeds only if the object is that owner's already.
+		if err := l.runAsStandIn(ctx, s); err != nil {
+			return fmt.Errorf("it exists, but %s does not own it; rename or drop it: %w", s.owner, err)
+		}
+		return nil
 	case slices.Contains(superuserKinds, s.kind):
 		return l.run(ctx, l.superuser, s)
 	}
@@ -172,12 +185,17 @@ func (l *loader) dispatch(ctx context.Context, s statement) error {
 	attachesToLiveTable := s.kind == "TABLE ATTACH" && table.HasOutsideParent
 	fillsExtension := (s.kind == "TABLE DATA" || s.kind == "SEQUENCE SET") && !l.created[s.Name]
 	switch {
-	case isSuperuser && (fillsExtension || slices.Contains(routineKinds, s.kind)):
+	case isSuperuser && (fillsExtension || slices.Contains(routineKinds, s.kind) && !s.hasUserConstant):
 		return l.run(ctx, l.superuser, s)
-	case attachesToLiveTable && table.IsTrusted, changesOwner && l.isShared(s):
+	case attachesToLiveTable && table.IsTrusted, changesOwner && l.isShared(s) && s.kind != "SEQUENCE": // That follows its table.
 		l.final = append(l.final, s)
 	case attachesToLiveTable, s.kind == "MATERIALIZED VIEW DATA" && !isSuperuser:
 		l.late = append(l.late, s)
+	case s.kind == "MATERIALIZED VIEW DATA":
+		if err := l.commit(ctx); err != nil {
+			return err
+		}
+		l.runOrSkip(ctx, s)
 	case !changesOwner:
 		return l.runAsStandIn(ctx, s)
 	}
@@ -255,7 +273,10 @@ func (l *loader) runAsStandIn(ctx context.Context, s statement) error {
 		}
 		return exec(ctx, l.superuser.PgConn, "ALTER TABLE "+table.Quoted+" OWNER TO "+standIn.role)
 	}
-	return l.run(ctx, standIn, s)
+	if err := l.run(ctx, standIn, s); err != nil || standIn.isMember {
+		return err
+	}
+	return standIn.checkCalls(ctx)
 }
 
 // run runs a statement in the session's transaction. Consecutive statements of one session share a transaction, so the tables of
@@ -280,23 +301,51 @@ func (l *loader) run(ctx context.Context, in *session, s statement) error {
 	_, err := query(ctx, in.PgConn, s.sql)
 	var refusal *pgconn.PgError
 	if !errors.As(err, &refusal) {
-		return cmp.Or(err, exec(ctx, in.PgConn, "RELEASE entry"))
+		return cmp.Or(err, exec(ctx, in.PgConn, "RELEASE entry"+l.restriction(s)))
 	}
 	exists := slices.Contains([]string{"42P06", "42710", "42723"}, refusal.Code)
 	lacksRole := refusal.Code == "42704" && strings.HasPrefix(s.sql, "GRANT ")
 	if !isOptional && !exists && !lacksRole {
 		return err
 	}
+	if exists {
+		l.existing = s
+	}
 	l.OnWarning(fmt.Sprintf("skipped the following statement: %s\n  %s", refusal.Message, s.sql))
 	return exec(ctx, in.PgConn, "ROLLBACK TO entry; RELEASE entry")
 }
 
+// restriction returns what must follow the creation of a routine in the same transaction. pg_dump sets privileges last, so everybody
+// could call the routine until the end of the load, or for good if the load fails.
+func (l *loader) restriction(s statement) string {
+	i := slices.IndexFunc(l.header.Restricted, func(r Routine) bool { return r.key() == s.Name })
+	if i < 0 || !slices.Contains(routineKinds, s.kind) || !strings.HasPrefix(s.sql, "CREATE ") {
+		return ""
+	}
+	return "; REVOKE ALL ON ROUTINE " + l.header.Restricted[i].Quoted + " FROM PUBLIC"
+}
+
+// checkSchemas fails if a schema was renamed during the load. The superuser's statements, which go by name, could then give away
+// another role's table. In a transaction of the superuser, it also keeps the names from changing.
+func (l *loader) checkSchemas(ctx context.Context) error {
+	rows, err := query(ctx, l.superuser.PgConn, "SELECT oid, nspname FROM pg_namespace FOR SHARE")
+	for _, row := range rows {
+		oid, name := string(row[0]), string(row[1])
+		if former := cmp.Or(l.schemas[oid], name); former != name {
+			return fmt.Errorf("schema %q was renamed to %q during the load; find out who did that, and repeat the load", former, name)
+		}
+		l.schemas[oid] = name
+	}
+	return err
+}
+
 // begin makes sure that the session has the open transaction, and the dump's settings.
 func (l *loader) begin(ctx context.Context, s *session, kind string) error {
-	if l.current != s {
+	if l.current != s || s.hasDeferredGrants && s.grantedAt != kind {
 		if err := l.commit(ctx); err != nil {
 			return err
 		}
+		s.hasDeferredGrants = s.grantedAt == kind && len(s.grants) > 0
 		if s.grantedAt != kind {
 			l.grant(ctx, s)
 			s.grantedAt = kind
@@ -305,6 +354,9 @@ func (l *loader) begin(ctx context.Context, s *session, kind string) error {
 			return err
 		}
 		l.current = s
+		if err := l.checkSchemas(ctx); err != nil {
+			return err
+		}
 	}
 	return l.applySettings(ctx, s)
 }
@@ -352,9 +404,14 @@ func (l *loader) finish(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	for _, s := range l.late {
-		if err := cmp.Or(l.runAsStandIn(ctx, s), l.commit(ctx)); err != nil {
-			l.OnWarning(fmt.Sprintf("skipped the following statement: %v\n  %s", err, s.sql))
-		}
+		l.runOrSkip(ctx, s)
 	}
 	return result, nil
+}
+
+// runOrSkip runs a statement as a stand-in, in a transaction of its own. A failure is only a warning.
+func (l *loader) runOrSkip(ctx context.Context, s statement) {
+	if err := cmp.Or(l.runAsStandIn(ctx, s), l.commit(ctx)); err != nil {
+		l.OnWarning(fmt.Sprintf("skipped the following statement: %v\n  %s", err, s.sql))
+	}
 }

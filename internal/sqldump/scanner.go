@@ -15,6 +15,8 @@ type statement struct {
 	kind  string // such as TABLE or FK CONSTRAINT
 	owner string
 	sql   string
+	// hasUserConstant reports that the entry has a constant whose type may be a user's. Parsing it checks that type's domains.
+	hasUserConstant bool
 }
 
 // scanner splits the output of pg_dump into statements. The comment that precedes an entry decides who runs its statements, so
@@ -28,6 +30,7 @@ var (
 	entryPattern       = regexp.MustCompile(`^-- (?:Data for )?Name: (.*); Type: (.*); Schema: (.*); Owner: (.*?)(?:; Tablespace: .*)?\n`)
 	entryFieldPattern  = regexp.MustCompile(`; (Type|Schema|Owner): `)
 	dollarQuotePattern = regexp.MustCompile(`^\$(?:[A-Za-z_]\w*)?\$`)
+	userCastPattern    = regexp.MustCompile(`^'::(\w+\.|")`) // pg_dump qualifies every type that is not built in.
 )
 
 // next returns the next statement, or io.EOF. After a COPY, the caller must read its data.
@@ -45,7 +48,7 @@ func (s *scanner) next() (statement, error) {
 		if sql.Len() == 0 && strings.ContainsAny(line[:1], "-\\\n") { // a comment, a command of psql or an empty line
 			if m := entryPattern.FindStringSubmatch(line); m != nil {
 				if len(entryFieldPattern.FindAllString(line, -1)) != 3 {
-					return statement{}, fmt.Errorf("a name makes the entry %q ambiguous", line)
+					return statement{}, fmt.Errorf("a name makes the entry %q ambiguous; %s", line, pgDumpRemedy)
 				}
 				s.entry = statement{Name: Name{Schema: m[3], Name: m[1]}, kind: m[2], owner: m[4]}
 			}
@@ -54,6 +57,8 @@ func (s *scanner) next() (statement, error) {
 		sql.WriteString(line)
 		if state.endsStatement(line) {
 			s.entry.sql = strings.TrimSpace(sql.String())
+			hasInitialState := s.entry.kind == "AGGREGATE" && strings.Contains(s.entry.sql, "INITCOND = ")
+			s.entry.hasUserConstant = s.entry.hasUserConstant || state.hasUserCast || hasInitialState
 			return s.entry, nil
 		}
 	}
@@ -64,6 +69,8 @@ type lexer struct {
 	quote    string // what ends the current string or identifier
 	depth    int    // of parentheses
 	inAtomic bool   // in the body of an SQL function
+
+	hasUserCast bool
 }
 
 func (l *lexer) endsStatement(line string) bool {
@@ -74,6 +81,7 @@ func (l *lexer) endsStatement(line string) bool {
 		switch c := line[i]; {
 		case l.quote != "":
 			if strings.HasPrefix(line[i:], l.quote) {
+				l.hasUserCast = l.hasUserCast || userCastPattern.MatchString(line[i:])
 				i += len(l.quote) - 1
 				l.quote = ""
 			}
@@ -88,7 +96,7 @@ func (l *lexer) endsStatement(line string) bool {
 			l.depth--
 		}
 	}
-	return *l == lexer{} && strings.HasSuffix(line, ";\n")
+	return *l == lexer{hasUserCast: l.hasUserCast} && strings.HasSuffix(line, ";\n")
 }
 
 // copyData reads the data that follows a COPY statement.

@@ -35,6 +35,24 @@ func TestScannerRefusesAmbiguousEntry(t *testing.T) {
 	require.ErrorContains(t, err, "ambiguous")
 }
 
+func TestScannerFindsUserConstants(t *testing.T) {
+	for sql, want := range map[string]bool{
+		`CREATE FUNCTION f(a app.d[] DEFAULT '{1}'::app.d[]);`:     true,
+		`CREATE FUNCTION f(a "A".d[] DEFAULT '{1}'::"A".d[]);`:     true,
+		`CREATE AGGREGATE a(int) (STYPE = app.d, INITCOND = '1');`: true,
+		`CREATE FUNCTION f(a text DEFAULT 'a'::text);`:             false,
+		`CREATE FUNCTION f() AS $$SELECT '{1}'::app.d[]$$;`:        false,
+	} {
+		s := scan("-- Name: f; Type: " + strings.Fields(sql)[1] + "; Schema: app; Owner: postgres\n" + sql +
+			"\nALTER ROUTINE f OWNER TO postgres;\n")
+		for range 2 {
+			got, err := s.next()
+			require.NoError(t, err)
+			require.Equal(t, want, got.hasUserConstant, sql)
+		}
+	}
+}
+
 func TestCopyData(t *testing.T) {
 	s := scan(extensionEntry + "\\.\nSELECT 1;\n")
 	data, err := io.ReadAll(&copyData{r: s.r})

@@ -29,18 +29,28 @@ type session struct {
 	relations int      // how many tables and views it was asked to create
 	grants    []string // the privileges that it has yet to receive
 	grantedAt string   // the kind of entry at which that was last attempted
+	// hasDeferredGrants reports that other sessions have created objects since that attempt.
+	hasDeferredGrants bool
 }
 
 const (
 	// isSuperuserSQL also finds a role that can become a superuser. A stand-in could do the same if it were a member.
 	isSuperuserSQL = `SELECT EXISTS (SELECT FROM pg_roles WHERE rolsuper AND pg_has_role($1::name, oid, 'MEMBER'))`
 
-	// ownedSQL counts the functions, tables and views of a role.
-	ownedSQL = `SELECT (SELECT count(*) FROM pg_proc WHERE proowner = $1::regrole) +
-		(SELECT count(*) FROM pg_class WHERE relowner = $1::regrole AND relkind IN ('r', 'p', 'f', 'v', 'm'))`
+	// ownedSQL finds the tables and views of a role, and keeps them from being dropped.
+	ownedSQL = `SELECT FROM pg_class WHERE relowner = $1::regrole AND relkind IN ('r', 'p', 'f', 'v', 'm') FOR KEY SHARE`
+
+	// userCallsSQL finds the functions of ordinary roles that the transaction has called, even indirectly. Such a function may have
+	// changed search_path, created temporary tables that hide the catalogs, or dropped itself.
+	userCallsSQL = `SET search_path = pg_catalog, pg_temp;
+		SELECT format('the function %s of an ordinary role', oid::regprocedure) FROM pg_proc
+		WHERE oid >= 16384 AND pg_stat_get_xact_function_calls(oid) > 0 AND pg_get_userbyid(proowner) <> session_user
+			AND NOT EXISTS (SELECT FROM pg_roles r WHERE rolsuper AND pg_has_role(proowner, r.oid, 'MEMBER'))
+		UNION ALL SELECT 'a function that was then dropped' WHERE pg_stat_get_xact_tuples_deleted('pg_proc'::regclass) > 0`
 
 	// abandonedSQL finds the stand-ins of loads that no longer run. Their names have the PID of the load's first session.
-	abandonedSQL = `SELECT rolname, EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid AND deptype = 'o') FROM pg_roles r
+	abandonedSQL = `SELECT rolname, EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid AND deptype = 'o'),
+			(SELECT string_agg(roleid::regrole::text, ', ') FROM pg_auth_members WHERE member = r.oid) FROM pg_roles r
 		WHERE rolname ~ '^pgregent_load_\d+_\d+$' AND split_part(rolname, '_', 3) NOT IN (SELECT pid::text FROM pg_stat_activity)`
 )
 
@@ -82,6 +92,8 @@ func (l *loader) standIn(ctx context.Context, owner string) (_ *session, err err
 	create := fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%s'; GRANT CONNECT ON DATABASE %s TO %[1]s", s.role, verifier, quote(l.Database))
 	if s.isMember {
 		create += fmt.Sprintf("; GRANT %s TO %s", quote(owner), s.role)
+	} else {
+		create += fmt.Sprintf("; ALTER ROLE %s SET track_functions = 'all'", s.role) // for checkCalls
 	}
 	if err := errors.Join(l.commit(ctx), exec(ctx, l.superuser.PgConn, create)); err != nil {
 		return nil, err
@@ -92,6 +104,19 @@ func (l *loader) standIn(ctx context.Context, owner string) (_ *session, err err
 	}
 	// The owner's code could change the password, and the role can outlast a load that is killed.
 	return s, exec(ctx, l.superuser.PgConn, "ALTER ROLE "+s.role+" NOLOGIN PASSWORD NULL")
+}
+
+// checkCalls rolls the transaction back if it has called a function of an ordinary role. The stand-in owns the tables of a superuser
+// or of several roles, so that function could have changed their rows, triggers or privileges.
+func (s *session) checkCalls(ctx context.Context) error {
+	results, err := s.Exec(ctx, userCallsSQL).ReadAll()
+	if err != nil || len(results[1].Rows) == 0 {
+		return err
+	}
+	// The flush resets the counts of calls, which a rollback keeps.
+	err = exec(ctx, s.PgConn, "ROLLBACK; SELECT pg_catalog.pg_stat_force_next_flush()")
+	return errors.Join(fmt.Errorf("it calls %s, which could alter the tables of another role; if you trust that function, make a "+
+		"superuser its owner, or %s", results[1].Rows[0][0], pgDumpRemedy), err)
 }
 
 // grant gives a stand-in its privileges. Those on objects that the load has yet to create are attempted again later.
@@ -106,13 +131,13 @@ func (l *loader) grant(ctx context.Context, s *session) {
 func (l *loader) reassign(ctx context.Context) error {
 	for owner, s := range l.standIns {
 		if !s.isMember {
-			// A function or a view that somebody's code has added would get the privileges of a superuser.
-			rows, err := query(ctx, l.superuser.PgConn, "SELECT ("+ownedSQL+") > $2", s.role, fmt.Sprint(s.relations))
+			// The owner of a schema can drop a table, and create a view that would be given to the table's owner in its place.
+			rows, err := query(ctx, l.superuser.PgConn, ownedSQL, s.role)
 			if err != nil {
 				return err
 			}
-			if string(rows[0][0]) == "t" {
-				return errors.New("a function that the tables use has created objects during the load")
+			if len(rows) != s.relations {
+				return errors.New("tables were dropped or created during the load; find out who did that, and repeat the load")
 			}
 		}
 		if owner != sharedOwner {
@@ -134,7 +159,11 @@ func dropStandIn(ctx context.Context, conn *pgconn.PgConn, role string) error {
 func (l *loader) dropAbandoned(ctx context.Context) error {
 	rows, err := query(ctx, l.first, abandonedSQL)
 	for _, row := range rows {
-		if role := string(row[0]); string(row[1]) == "t" {
+		role := string(row[0])
+		if row[2] != nil {
+			_ = exec(ctx, l.first, "REVOKE "+string(row[2])+" FROM "+role) // Another load may have dropped the role just now.
+		}
+		if string(row[1]) == "t" {
 			l.OnWarning(fmt.Sprintf("an interrupted load has left objects; remove them with DROP OWNED BY %s in their database", role))
 		} else {
 			_ = dropStandIn(ctx, l.first, role) // This fails if it has privileges in another database.

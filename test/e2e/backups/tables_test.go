@@ -281,8 +281,8 @@ func testLoadRunsCodeAsOwner(t *testing.T, r *tableRig) {
 		CREATE DOMAIN checked AS int CHECK (who(VALUE) > 0);
 		CREATE TABLE a (n checked CHECK (who(n) > 0), g int GENERATED ALWAYS AS (who(n) + who(1)) STORED, d checked[] DEFAULT '{1}');
 		CREATE INDEX ON a ((who(n) + who(2))); CREATE MATERIALIZED VIEW m AS SELECT who(3);
-		RESET ROLE; CREATE TABLE b.b (n checked); ALTER TABLE b.b OWNER TO bob; CREATE TABLE s (n checked);
-		CREATE TABLE mixed (n checked) PARTITION BY LIST (n); CREATE TABLE part PARTITION OF mixed FOR VALUES IN (1); ALTER TABLE part OWNER TO alice;
+		RESET ROLE; ALTER MATERIALIZED VIEW m OWNER TO alice; CREATE TABLE b.b (n checked); ALTER TABLE b.b OWNER TO bob; CREATE TABLE s (n int);
+		CREATE TABLE mixed (n int) PARTITION BY LIST (n); CREATE TABLE part PARTITION OF mixed FOR VALUES IN (1); ALTER TABLE part OWNER TO alice;
 		INSERT INTO a VALUES (1); INSERT INTO b.b VALUES (1); INSERT INTO s VALUES (1), (2); INSERT INTO mixed VALUES (1);
 		ALTER DATABASE shop SET search_path = public, pg_catalog`)
 	r.markTarget(t)
@@ -305,9 +305,11 @@ func testLoadRunsCodeAsOwner(t *testing.T, r *tableRig) {
 	require.Empty(t, difference(before, r.entries(t, "--create")))
 
 	t.Log("A dropped database is back in two commands.")
+	r.sql(t, "CREATE MATERIALIZED VIEW s1 AS SELECT who(4); CREATE MATERIALIZED VIEW s2 AS SELECT 1")
 	r.Exec("DROP DATABASE shop")
 	r.run("restore", "--before-drop", "shop", "--output", file+"2")
 	t.Log(r.run("restore", "--load", file+"2"))
+	require.Equal(t, "s1", r.sql(t, "SELECT matviewname FROM pg_matviews WHERE NOT ispopulated; DROP MATERIALIZED VIEW s1, s2"))
 	require.Empty(t, difference(before, r.entries(t, "--create")))
 
 	log, err := os.ReadFile(r.Members[0].Dir + "/data.pgregent/postgresql.log")
@@ -320,4 +322,114 @@ func testLoadRunsCodeAsOwner(t *testing.T, r *tableRig) {
 	}
 	slices.Sort(callers)
 	require.Equal(t, []string{"alice=f bob=f", "alice=f bob=t", "alice=t bob=f"}, slices.Compact(callers))
+}
+
+// TestLoadProtectsOtherRoles lets a database's owner interfere with the load of objects that belong to a superuser.
+func TestLoadProtectsOtherRoles(t *testing.T) { forTableVersions(t, testLoadProtectsOtherRoles) }
+
+func testLoadProtectsOtherRoles(t *testing.T, r *tableRig) {
+	const whoAmI = " RETURNS text LANGUAGE sql AS 'SELECT current_user::text'"
+	const who = `CREATE FUNCTION who(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN
+		IF current_setting('application_name') <> 'psql' THEN RAISE LOG 'called by %', session_user; END IF; RETURN n; END$$;`
+	r.sql(t, `CREATE SCHEMA admin; SET ROLE alice; CREATE SCHEMA x; CREATE SCHEMA y; `+who+`
+		CREATE DOMAIN checked AS int CHECK (who(VALUE) > 0); CREATE TABLE y.t (); GRANT SELECT ON y.t TO bob;
+		CREATE FUNCTION a(s regnamespace DEFAULT 'admin')`+whoAmI+`; CREATE FUNCTION z()`+whoAmI+`; RESET ROLE;
+		CREATE TABLE x.t (); CREATE TABLE direct (n checked); CREATE FUNCTION wrapper(int) RETURNS int LANGUAGE plpgsql
+			AS 'BEGIN RETURN public.who($1); END'; CREATE TABLE indirect (n int CHECK (wrapper(n) > 0));
+		CREATE TABLE mixed (n checked) PARTITION BY LIST (n); CREATE TABLE part PARTITION OF mixed DEFAULT; ALTER TABLE part OWNER TO alice;
+		CREATE TABLE x.tree (n int) PARTITION BY LIST (n); CREATE TABLE leaf PARTITION OF x.tree DEFAULT; ALTER TABLE leaf OWNER TO alice;
+		CREATE FUNCTION stamp()`+whoAmI+`; CREATE TABLE stamped (v text DEFAULT stamp());
+		CREATE FUNCTION defaults(a checked[] DEFAULT '{1}')`+whoAmI+`; CREATE TABLE defaulted (v text DEFAULT defaults());
+		CREATE FUNCTION private(n int)`+whoAmI+` SECURITY DEFINER; REVOKE ALL ON FUNCTION private FROM PUBLIC;
+		GRANT EXECUTE ON FUNCTION private TO alice;
+		CREATE TABLE guarded (n int CHECK (a() || private(n) || z() <> '')); ALTER TABLE guarded OWNER TO alice;
+		INSERT INTO direct VALUES (1); INSERT INTO indirect VALUES (1); INSERT INTO mixed VALUES (1); INSERT INTO guarded VALUES (1), (2);
+		CREATE TABLE gate (n int PRIMARY KEY); CREATE TABLE waits (n int REFERENCES gate); ALTER TABLE waits OWNER TO bob`)
+	r.markTarget(t)
+	r.sql(t, `DROP TABLE y.t, direct, indirect, mixed, x.tree, stamped, defaulted, guarded, waits; DROP FUNCTION stamp, defaults, private, a, z`)
+	refuses := func(t *testing.T, file, table, cause string, options ...string) {
+		t.Helper()
+		_, err := r.load(file, options...)
+		require.ErrorContains(t, err, cause)
+		require.Empty(t, r.sql(t, "SELECT to_regclass('"+table+"')"))
+		require.Equal(t, "0", r.sql(t, countStandIns))
+	}
+
+	t.Run("calls", func(t *testing.T) {
+		for _, table := range []string{"direct", "indirect", "mixed"} {
+			file, _ := r.dump(t, table)
+			refuses(t, file, table, "public.who(integer)")
+			if table == "direct" {
+				refuses(t, file, "direct_old", "public.who(integer)", "--suffix", "_old")
+			}
+		}
+		file, _ := r.dump(t, "defaulted")
+		refuses(t, file, "defaulted", "public.who(integer)")
+		log, err := os.ReadFile(r.Members[0].Dir + "/data.pgregent/postgresql.log")
+		require.NoError(t, err)
+		require.NotContains(t, string(log), "called by postgres")
+
+		r.sql(t, "ALTER FUNCTION who OWNER TO postgres")
+		r.restore(t, "direct", "indirect", "mixed", "defaulted")
+		require.Equal(t, "postgres", r.sql(t, "SELECT proowner::regrole FROM pg_proc WHERE proname = 'defaults'"))
+	})
+
+	t.Run("same name", func(t *testing.T) {
+		file, _ := r.dump(t, "stamped")
+		r.sql(t, "SET ROLE alice; CREATE FUNCTION stamp()"+whoAmI+" SECURITY DEFINER")
+		refuses(t, file, "stamped", "stamp()")
+		require.Equal(t, "alice", r.sql(t, "SELECT stamp()"))
+		r.sql(t, "ALTER FUNCTION stamp OWNER TO postgres")
+		_, err := r.load(file)
+		require.NoError(t, err)
+	})
+
+	t.Run("privileges", func(t *testing.T) {
+		file, _ := r.dump(t, "guarded")
+		script, err := os.ReadFile(file)
+		require.NoError(t, err)
+		require.NotContains(t, string(script), "CREATE ON SCHEMA admin")
+		require.NoError(t, os.WriteFile(file+"2", []byte(strings.Replace(string(script), "\n1\n2\n", "\n1\n", 1)), 0o600))
+		refuses(t, file+"2", "guarded", "has received 1 rows")
+		const callers = `SELECT has_function_privilege('alice', 'private(int)', 'EXECUTE'),
+			has_function_privilege('bob', 'private(int)', 'EXECUTE')`
+		require.Equal(t, "f|f", r.sql(t, callers))
+		_, err = r.load(file)
+		require.NoError(t, err)
+		require.Equal(t, "t|f", r.sql(t, callers))
+	})
+
+	// interfere runs a statement of alice while a load waits to create the foreign key of the table waits.
+	interfere := func(t *testing.T, table, statement, cause string) {
+		file, _ := r.dump(t, table, "waits")
+		r.sql(t, `CREATE FUNCTION hold() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN
+			WHILE current_query() ~ 'FOREIGN KEY' AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'released') LOOP
+			PERFORM pg_sleep(0.05); END LOOP; END$$; CREATE EVENT TRIGGER hold ON ddl_command_start EXECUTE FUNCTION hold()`)
+		defer r.sql(t, "DROP FUNCTION hold CASCADE; DROP ROLE released")
+		result := make(chan error, 1)
+		go func() {
+			_, err := r.load(file)
+			result <- err
+		}()
+		r.sql(t, `SET statement_timeout = '1min'; DO $$BEGIN WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep') LOOP
+			PERFORM pg_stat_clear_snapshot(); END LOOP; END$$`)
+		r.sql(t, "SET lock_timeout = '1min'; SET ROLE alice; "+statement+"; RESET ROLE; CREATE ROLE released")
+		require.ErrorContains(t, <-result, cause)
+	}
+	t.Run("replaced table", func(t *testing.T) {
+		interfere(t, "x.tree", "DROP TABLE x.tree; CREATE VIEW x.tree AS SELECT current_user", "dropped or created")
+		require.Equal(t, "alice", r.sql(t, "SELECT viewowner FROM pg_views WHERE viewname = 'tree'"))
+	})
+	t.Run("renamed schema", func(t *testing.T) {
+		interfere(t, "y.t", "ALTER SCHEMA y RENAME TO z; ALTER SCHEMA x RENAME TO y", "renamed")
+		require.Equal(t, "f", r.sql(t, "SELECT has_table_privilege('bob', 'y.t', 'SELECT')"))
+	})
+
+	t.Run("killed load", func(t *testing.T) {
+		r.sql(t, "CREATE ROLE pgregent_load_0_0 IN ROLE alice; CREATE TABLE left_over (); ALTER TABLE left_over OWNER TO pgregent_load_0_0")
+		file, _ := r.dump(t, "waits")
+		_, err := r.load(file)
+		require.NoError(t, err)
+		require.Equal(t, "f", r.sql(t, "SELECT pg_has_role('pgregent_load_0_0', 'alice', 'MEMBER')"))
+	})
 }

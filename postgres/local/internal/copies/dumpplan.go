@@ -104,11 +104,19 @@ const (
 			SELECT o.refobjid FROM (SELECT d.classid, d.objid UNION ALL SELECT refclassid, refobjid FROM pg_depend
 				WHERE (classid, objid) = (d.classid, d.objid) AND deptype IN ('a', 'i') AND d.refclassid <> 'pg_namespace'::regclass) AS whole
 			JOIN pg_shdepend o USING (classid, objid) JOIN pg_database db ON db.oid = dbid AND datname = current_database()
-			WHERE o.deptype = 'o' LIMIT 1), 10) AS owner
+			WHERE o.deptype = 'o' LIMIT 1), 10) AS owner, (pg_identify_object(d.classid, d.objid, 0)).schema AS own_schema
 		FROM selected JOIN pg_depend d USING (classid, objid) WHERE deptype = 'n'
+	), restricted AS (
+		SELECT p.oid, nspname AS schema, format('%s(%s)', proname, oidvectortypes(proargtypes)) AS name, p.oid::regprocedure::text AS quoted
+		FROM selected JOIN pg_proc p ON (p.tableoid, p.oid) = (classid, objid) JOIN pg_namespace n ON n.oid = pronamespace
+		JOIN pg_language l ON l.oid = prolang
+		WHERE prokind <> 'a' AND (prosecdef OR NOT lanpltrusted) AND NOT has_function_privilege('public', p.oid, 'EXECUTE')
 	), grants(owner, privilege) AS (
+		-- Anybody can depend on any schema, with a constant of the type regnamespace. That must not yield the privilege CREATE.
 		SELECT owner, coalesce('USAGE ON SCHEMA ' || schema, 'USAGE, CREATE ON SCHEMA ' || identity) FROM needs
-			WHERE schema IS NOT NULL OR type = 'schema'
+			WHERE schema IS NOT NULL OR type = 'schema' AND identity = own_schema
+		UNION SELECT r.oid, 'EXECUTE ON ROUTINE ' || quoted FROM restricted f, pg_roles r
+			WHERE r.oid IN (SELECT owner FROM needs) AND NOT rolsuper AND has_function_privilege(r.oid, f.oid, 'EXECUTE')
 		UNION SELECT owner, 'USAGE ON FOREIGN SERVER ' || identity FROM needs WHERE type = 'server'
 		UNION SELECT owner, 'USAGE ON TYPE ' || identity FROM needs JOIN pg_type t ON t.oid = refobjid WHERE type = 'type' AND typacl IS NOT NULL
 		UNION SELECT owner, 'EXECUTE ON FUNCTION ' || identity FROM needs JOIN pg_roles r ON r.oid = owner
@@ -132,6 +140,7 @@ const (
 			UNION SELECT stxnamespace, stxname FROM pg_statistic_ext JOIN shared ON id = stxrelid) AS s(namespace, name)
 			JOIN pg_namespace ON oid = namespace),
 		'grants', (SELECT json_agg(json_build_object('role', pg_get_userbyid(owner), 'privilege', privilege)) FROM grants),
+		'restricted', (SELECT json_agg(to_jsonb(restricted) - 'oid') FROM restricted),
 		'relations', (SELECT json_agg(oid::regclass::text) FROM relations WHERE relkind IN ('r', 'p', 'S')),
 		'unlogged', (SELECT json_agg(oid::regclass::text) FROM tables WHERE relpersistence = 'u'),
 		'reordered', (SELECT json_agg(oid::regclass::text) FROM tables t WHERE (SELECT min(attnum) FILTER (WHERE attinhcount = 0) <
