@@ -233,6 +233,9 @@ func (m *Manager) checkContent(ctx context.Context, repo backup.Repository, next
 		}
 		return Manifest{}, warnings, nil // The scheduler creates the repository for a manifest without a branch.
 	case errors.Is(err, backup.ErrWrongKey):
+		if _, err := ReadManifest(ctx, repo, next.Location.Key); err == nil { // The key is right.
+			return manifest, nil, refuse("the repository's backup.info or archive.info is damaged; put it back from a copy, or choose another path")
+		}
 		return manifest, nil, refuse("the repository is in use with another key; if it is this cluster's, give its key; otherwise, %s",
 			otherRepository)
 	case err != nil:

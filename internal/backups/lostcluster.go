@@ -48,6 +48,16 @@ func PlanLostCluster(ctx context.Context, repo backup.Repository, scanner WALSca
 	return LostCluster{Manifest: m, Recovery: r, FreeTimeline: inv.lastTimelineOf(r.Branch.SystemID) + 1, LastWrite: LastWrite(catalog)}, nil
 }
 
+// AvoidBackup marks the planned backup as damaged, and plans the recovery to the same target from another one.
+func (c *LostCluster) AvoidBackup(ctx context.Context, repo backup.Repository, scanner WALScanner) error {
+	c.Manifest.Damage = append(c.Manifest.Damage, backup.Damage{Label: c.Recovery.Backup.Label, Detail: "it could not be restored"})
+	other, err := PlanLostCluster(ctx, repo, scanner, c.Manifest, c.Recovery.Target)
+	if err == nil {
+		c.Recovery = other.Recovery
+	}
+	return err
+}
+
 // lastTimelineOf returns the highest timeline number that the archive or the manifest has for a system identifier.
 func (inv *inventory) lastTimelineOf(systemID string) (highest wal.Timeline) {
 	archive := archiveOf(inv.catalog, systemID)

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -66,16 +67,22 @@ func (a access) findReader(ctx context.Context, settings protected.Settings) str
 }
 
 // ExplainFailure returns err, the error of a restore, and names the cause if the backup has expired since the restore was planned.
-// That happens if the expiry began first. The tool and PostgreSQL only report a missing file then.
+// That happens if the expiry began first. The tool and PostgreSQL only report a missing file then. For a damaged backup, it
+// names the remedy.
 func (m *Manager) ExplainFailure(ctx context.Context, repo backup.Repository, r backup.Recovery, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
-	if catalog, listErr := repo.Catalog(ctx); listErr != nil || hasLabel(catalog.Backups, r.Backup.Label) {
-		return err
+	switch catalog, listErr := repo.Catalog(ctx); {
+	case listErr != nil:
+	case !hasLabel(catalog.Backups, r.Backup.Label):
+		return fmt.Errorf("backup %s has expired since the restore was planned, and `pgregent backup list` shows what can still be "+
+			"restored: %w", r.Backup.Label, err)
+	case errors.Is(err, backup.ErrDamaged):
+		return fmt.Errorf("%w; run `pgregent backup test`, which marks the damaged backups, and then repeat the restore, which uses an "+
+			"earlier backup if one reaches the target", err)
 	}
-	return fmt.Errorf("backup %s has expired since the restore was planned, and `pgregent backup list` shows what can still be "+
-		"restored: %w", r.Backup.Label, err)
+	return err
 }

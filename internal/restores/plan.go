@@ -48,7 +48,7 @@ func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database,
 		drop, err := p.copier.FindDrop(ctx, repo, r, database, name, progress)
 		if !errors.Is(err, backup.ErrNotFound) {
 			r.Target = drop.Target
-			return r, drop, err
+			return r, drop, p.backups.ExplainFailure(ctx, repo, r, err)
 		}
 		searchedFrom := r.Backup
 		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline})

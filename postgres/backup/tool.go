@@ -83,7 +83,8 @@ type Repository interface {
 	// Verify reads all backups and archived WAL, and returns what is damaged. An error means that the result is unknown.
 	Verify(ctx context.Context) ([]Damage, error)
 
-	// Restore copies a backup into an empty directory. It configures no recovery, and touches no other directory.
+	// Restore copies a backup into an empty directory. It configures no recovery, and touches no other directory. It returns
+	// ErrDamaged if a file of the backup is missing or damaged.
 	Restore(ctx context.Context, o RestoreOptions) error
 	// FetchWAL copies a WAL segment or a timeline history file to path. It returns ErrNotFound if the archive lacks it.
 	FetchWAL(ctx context.Context, systemID, name, path string) error

@@ -128,15 +128,7 @@ func (s *restoreData) run(ctx context.Context, r stepEnv) error {
 		return err
 	}
 	defer func() { _ = server.Close() }()
-	lost, err := r.describeLostCluster(ctx, s.Plan)
-	if err != nil {
-		return err
-	}
-	lost.PromotionID = cluster.PromotionID(0, c.Name, rand.Text())
-	if !s.OriginalIsGone {
-		lost.Timeline += timelineMargin
-	}
-	if s.Result, err = server.RestoreLostCluster(ctx, lost, r.progressPrinter()); err != nil || !s.OriginalIsGone {
+	if err := s.restore(ctx, r, server, c.Name); err != nil || !s.OriginalIsGone {
 		return err
 	}
 	owned, err := backups.TakeOver(ctx, r.repo, s.Plan.Manifest, s.Settings)
@@ -147,6 +139,29 @@ func (s *restoreData) run(ctx context.Context, r stepEnv) error {
 		return err
 	}
 	return protected.Seed(c.PostgreSQL.StateDir, c.Scope, owned)
+}
+
+// restore restores the planned backup. If that is damaged, it tries the earlier ones, because no cluster is left whose restore
+// test would mark it.
+func (s *restoreData) restore(ctx context.Context, r stepEnv, server *local.Server, member string) error {
+	lost, err := r.describeLostCluster(ctx, s.Plan)
+	if err != nil {
+		return err
+	}
+	lost.PromotionID = cluster.PromotionID(0, member, rand.Text())
+	if !s.OriginalIsGone {
+		lost.Timeline += timelineMargin
+	}
+	for {
+		if s.Result, err = server.RestoreLostCluster(ctx, lost, r.progressPrinter()); !errors.Is(err, backup.ErrDamaged) {
+			return err
+		}
+		if planErr := s.Plan.AvoidBackup(ctx, r.repo, server.Capabilities().Copies); planErr != nil {
+			return fmt.Errorf("%w\nNo other backup can replace it: %w", err, planErr)
+		}
+		lost.Recovery = s.Plan.Recovery
+		fmt.Fprintf(r.Out, "Warning: %v\nRestoring the earlier backup %s instead, up to the same target.\n", err, lost.Recovery.Backup.Label)
+	}
 }
 
 // progressPrinter returns a function that prints a line for every quarter of the backup.

@@ -42,7 +42,7 @@ func (r *repository) readInfo(ctx context.Context) (backrest.Stanza, error) {
 	case status.Code == infoNoStanza || status.Code == infoEmptyStanza || lacksArchive:
 		return backrest.Stanza{}, fmt.Errorf("the stanza %s: %w", stanza, backup.ErrNotFound)
 	case isGarbled:
-		return backrest.Stanza{}, backup.ErrWrongKey
+		return backrest.Stanza{}, fmt.Errorf("%w, or its backup.info or archive.info is damaged", backup.ErrWrongKey)
 	}
 	err = fmt.Errorf("pgbackrest info: %s", backrest.Summarize(status.Message, r.config.location.secrets))
 	if strings.Contains(status.Message, "HTTP request failed with 403") {

@@ -34,7 +34,7 @@ func (r *repository) Restore(ctx context.Context, o backup.RestoreOptions) error
 			"--spool-path=" + dir, "--lock-path=" + dir, "--log-level-console=detail"}
 		_, err := r.execute(ctx, backrest.Invocation{Args: append(args, tablespaces...), LowPriority: o.LowPriority,
 			OnLine: backrest.NewProgressParser(o.Progress)})
-		return err
+		return backrest.WrapDamage(err)
 	})
 	if err != nil {
 		return err

@@ -126,6 +126,9 @@ func (b Method) Restore(ctx context.Context, s Selection, dir string, progress f
 		}
 	}
 	_, err := b.run(ctx, NewProgressParser(progress), "restore", options...)
+	if b.isManaged {
+		return WrapDamage(err)
+	}
 	return err
 }
 

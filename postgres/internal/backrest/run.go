@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // exitTimeout limits the wait for killed processes, which a mount that hangs can delay.
@@ -22,10 +23,11 @@ const exitTimeout = 5 * time.Second
 
 // Exit statuses of pgBackRest.
 const (
-	StatusNotInArchive = 1
-	StatusFormatError  = 29
-	StatusFileMissing  = 55
-	StatusCryptoError  = 95
+	StatusNotInArchive  = 1
+	StatusChecksumError = 26
+	StatusFormatError   = 29
+	StatusFileMissing   = 55
+	StatusCryptoError   = 95
 )
 
 // Invocation describes one run of pgBackRest.
@@ -57,6 +59,15 @@ func (e *commandError) Error() string { return e.message }
 func HasStatus(err error, statuses ...int) bool {
 	failure, ok := errors.AsType[*commandError](err)
 	return ok && slices.Contains(statuses, failure.status)
+}
+
+// WrapDamage wraps the error of the command restore in backup.ErrDamaged if a file of the backup is missing or has the wrong
+// content. pgBackRest only names the step that has failed on it, such as decompression. The key must be known to be right.
+func WrapDamage(err error) error {
+	if HasStatus(err, StatusChecksumError, StatusFormatError, StatusFileMissing, StatusCryptoError) {
+		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	}
+	return err
 }
 
 // Run runs pgBackRest and returns its standard output. The workers of pgBackRest outlive their parent, keep its lock and go on

@@ -62,6 +62,13 @@ func TestRepositoryFaults(t *testing.T) {
 	chmod("-R", "u+rwX")
 	c.awaitFault("")
 
+	infoFile := filepath.Join(c.repository, "backup/pgregent/backup.info")
+	require.NoError(t, os.Truncate(infoFile, 0))
+	require.NoError(t, os.Truncate(infoFile+".copy", 0))
+	require.Contains(t, c.awaitFault(backup.FaultDamaged).RepositoryError, "backup.info")
+	_, err = pg1.Command("backup", "enable", "--force")
+	require.ErrorContains(t, err, "backup.info")
+
 	// With its manifest left, only a new leader's own observation tells the repository from one that is yet to be created.
 	for _, dir := range []string{"backup/pgregent", "archive/pgregent"} {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.repository, dir)))

@@ -239,6 +239,40 @@ func TestRestoreLostClusterToTime(t *testing.T) {
 	pg1.AwaitValue("SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", "0")
 }
 
+// TestRestoreWithDamagedBackup damages the latest backup after its restore test, so that only a restore can notice that.
+func TestRestoreWithDamagedBackup(t *testing.T) {
+	c, keyFile := initWithBackups(t)
+	pg1 := c.Members[0]
+	c.awaitTestedFullBackup(1)
+	damageNewBackup := func() {
+		c.run("backup", "run", "--full")
+		backups := c.awaitIdle().Backups
+		bundle := filepath.Join(c.repository, "backup/pgregent", backups[len(backups)-1].Label, "bundle/1")
+		content, err := os.ReadFile(bundle)
+		require.NoError(t, err)
+		clear(content[len(content)/2:])
+		require.NoError(t, os.WriteFile(bundle, content, 0o600))
+	}
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id; CREATE TABLE items AS SELECT 1 AS id")
+	damageNewBackup()
+	c.Exec("DROP TABLE items")
+	file := filepath.Join(c.RootDir, "items.sql")
+	_, err := pg1.Command("restore", "--before-drop", "items", "--output", file)
+	require.ErrorContains(t, err, "pgregent backup test")
+	_, err = pg1.Command("backup", "test")
+	require.Error(t, err)
+	c.run("restore", "--before-drop", "items", "--output", file)
+	c.run("restore", "--load", file)
+
+	damageNewBackup()
+	c.Exec("INSERT INTO orders VALUES (2)")
+	switchAndAwaitArchive(t, pg1)
+	pg1.Kill()
+	restored := c.Init("new1", "--restore", c.repository, "--key-file", keyFile)
+	require.Contains(t, restored.Output(), backup.ErrDamaged.Error())
+	restored.AwaitValue("SELECT sum(id) FROM (TABLE orders UNION ALL TABLE items) AS t", "4")
+}
+
 // TestRestoreFromRejectedBackups uses all forms of a restore while every backup fails its restore test.
 func TestRestoreFromRejectedBackups(t *testing.T) {
 	const warning = "no sound backup reaches the target"
