@@ -49,15 +49,23 @@ func TestPlanWarnsOfUnarchivedWAL(t *testing.T) {
 	w.Repository = fileStore{files: map[string][]byte{}}
 	w.backUp(true)
 	archived := w.flush()
-	require.NoError(t, writeManifest(t.Context(), w, "", w.manifest))
 	m := NewManager(Config{Member: leaderlessMember{}, Settings: leaderlessMember{}, Tool: worldTool{w: w}, Copier: worldCopier{w: w},
 		Log: slog.New(slog.DiscardHandler)})
 
-	r, err := m.PlanRecovery(t.Context(), backup.Target{})
+	var steps string
+	progress := func(step string) { steps += step }
+
+	_, err := m.PlanRecovery(t.Context(), backup.Target{}, progress)
+	require.ErrorContains(t, err, "--member")
+	require.NotContains(t, steps, flushStep, "a member that does not see the repository does not wait for the archiver")
+
+	require.NoError(t, writeManifest(t.Context(), w, "", w.manifest))
+	r, err := m.PlanRecovery(t.Context(), backup.Target{}, progress)
 	require.NoError(t, err)
+	require.Contains(t, steps, flushStep)
 	require.Contains(t, r.Warning, "the latest WAL could not be archived (the cluster has no leader)")
 
-	r, err = m.PlanRecovery(t.Context(), backup.Target{XID: uint64(archived.XID)})
+	r, err = m.PlanRecovery(t.Context(), backup.Target{XID: uint64(archived.XID)}, progress)
 	require.NoError(t, err)
 	require.Empty(t, r.Warning)
 }

@@ -75,7 +75,7 @@ func (p *InPlace) planNew(ctx context.Context, q api.RestoreRequest) (plan api.R
 		q.Timeline, err = p.abandonedTimeline(ctx)
 	}
 	if err == nil {
-		plan.Recovery, err = m.PlanRecovery(ctx, q.Target)
+		plan.Recovery, err = m.PlanRecovery(ctx, q.Target, func(string) {})
 	}
 	switch r := plan.Recovery; {
 	case err != nil:

@@ -200,8 +200,8 @@ func (m *Manager) open(ctx context.Context) (backup.Repository, protected.Settin
 
 // PlanRecovery returns how to restore a target. If the target may be newer than the archive, the leader first archives its
 // WAL. A target that cannot be restored is refused with the restorable ranges. The search for a transaction or a restore
-// point reads archived WAL, which only ctx limits.
-func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Recovery, error) {
+// point reads archived WAL, which only ctx limits. progress receives the current step.
+func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress func(string)) (backup.Recovery, error) {
 	repo, settings, err := m.open(ctx)
 	if err != nil {
 		return backup.Recovery{}, err
@@ -209,6 +209,7 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 	defer func() { _ = repo.Close() }()
 	s := &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}
 	plan := func() (backup.Recovery, error) {
+		progress("choosing a backup")
 		inv, err := m.readInventory(ctx, s, *settings.Backups)
 		if err != nil {
 			return backup.Recovery{}, err
@@ -225,7 +226,14 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 			return r, err
 		}
 	}
+	// Waiting for the archiver is useless if this member cannot read the result.
+	readCtx, cancel := context.WithTimeout(ctx, repositoryTimeout)
+	defer cancel()
+	if _, err := readManifestForRestore(readCtx, repo, *settings.Backups); err != nil {
+		return backup.Recovery{}, err
+	}
 	// Without a primary, the archive is all that there is to restore.
+	progress(flushStep + "; if that is slow, `pgregent check` shows the cause")
 	flushErr := m.flushOnLeader(ctx)
 	if flushErr != nil {
 		m.Log.Warn("failed to archive the latest WAL", "error", flushErr)
@@ -242,11 +250,21 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target) (backup.Rec
 	return r, err
 }
 
+// readManifestForRestore is like ReadManifest, but names the remedy if this member does not see the repository.
+func readManifestForRestore(ctx context.Context, repo backup.Repository, settings protected.Backups) (Manifest, error) {
+	manifest, err := ReadManifest(ctx, repo, settings.Location.Key)
+	if errors.Is(err, backup.ErrNotFound) {
+		err = errors.New("this member does not find the repository's manifest; check that the repository is mounted on it, or choose " +
+			"another member with --member; `pgregent check` shows whether the leader finds it")
+	}
+	return manifest, err
+}
+
 // readInventory reads the repository without changing it.
 func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings protected.Backups) (*inventory, error) {
 	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
-	manifest, err := ReadManifest(ctx, s.repo, settings.Location.Key)
+	manifest, err := readManifestForRestore(ctx, s.repo, settings)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, backup.
 		target.Time = c.RequestedAt.Add(-requested.Ago).Truncate(time.Microsecond)
 	}
 	p.progress("choosing a backup")
-	r, err := p.backups.PlanRecovery(ctx, target)
+	r, err := p.backups.PlanRecovery(ctx, target, p.progress)
 	if err != nil || requested.BeforeDrop == "" {
 		return r, backup.Drop{}, err
 	}
@@ -48,18 +48,23 @@ func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database,
 		drop, err := p.copier.FindDrop(ctx, repo, r, database, name, progress)
 		if !errors.Is(err, backup.ErrNotFound) {
 			r.Target = drop.Target
+			r.Warning = cmp.Or(r.Warning, latest.Warning) // WAL that is not archived may have a later drop.
 			return r, drop, p.backups.ExplainFailure(ctx, repo, r, err)
 		}
 		searchedFrom := r.Backup
-		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline})
+		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline}, progress)
 		if errors.Is(err, api.ErrRejected) {
 			missing := fmt.Sprintf("database %s has had no drop of a table %s", cmp.Or(database, defaultDatabase), name)
 			if database == "" {
 				missing = fmt.Sprintf("no database %s was dropped, and %s", name, missing)
 			}
-			err = &api.Refusal{Text: fmt.Sprintf("%s since %s, when backup %s ended; "+
-				"check the names of the table and the database, or restore to a time", missing,
-				searchedFrom.StoppedAt.UTC().Format("2006-01-02 15:04:05 MST"), searchedFrom.Label)}
+			text := fmt.Sprintf("%s in the WAL that is archived since %s, when backup %s ended, and earlier WAL cannot be searched; "+
+				"check the name, its quoting as in SQL and --database, or restore to a time that `pgregent backup list` shows", missing,
+				searchedFrom.StoppedAt.UTC().Format("2006-01-02 15:04:05 MST"), searchedFrom.Label)
+			if latest.Warning != "" {
+				text = latest.Warning + "; " + text
+			}
+			err = &api.Refusal{Text: text}
 		}
 		if err != nil {
 			return backup.Recovery{}, backup.Drop{}, err

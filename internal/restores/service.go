@@ -24,7 +24,7 @@ import (
 type Backups interface {
 	OpenRepository(ctx context.Context) (backup.Repository, error)
 	// PlanRecovery returns an error that wraps api.ErrRejected if the target cannot be restored.
-	PlanRecovery(ctx context.Context, t backup.Target) (backup.Recovery, error)
+	PlanRecovery(ctx context.Context, t backup.Target, progress func(string)) (backup.Recovery, error)
 	// ExplainFailure adds the cause to the error of a restore if its backup has expired or is damaged. It returns nil
 	// if err is nil.
 	ExplainFailure(ctx context.Context, repo backup.Repository, r backup.Recovery, err error) error
