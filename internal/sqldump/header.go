@@ -22,6 +22,8 @@ type Header struct {
 	// Database is set if the dump creates a whole database.
 	Database string  `json:"database,omitempty"`
 	Tables   []Table `json:"tables"`
+	// Source is the database from which the dump was taken.
+	Source string `json:"source,omitempty"`
 	// Shared lists the tables, indexes, sequences and statistics of inheritance trees whose tables have different owners.
 	Shared []Name  `json:"shared,omitempty"`
 	Grants []Grant `json:"grants,omitempty"`

@@ -19,7 +19,8 @@ type Options struct {
 	// Connect opens a session on the primary. An empty user is a superuser. The session must have only pg_catalog in its
 	// search_path, and ignore a default of the parameter role.
 	Connect func(ctx context.Context, database, user, password string) (*pgconn.PgConn, error)
-	// Database receives the tables, by default postgres. For the dump of a database, it must be empty or name that one.
+	// Database receives the tables, by default the one that they come from. For the dump of a database, it must be empty or
+	// name that one.
 	Database string
 	// Suffix, if set, loads only the rows. Those of a table and its descendants go into a new table whose name has this suffix.
 	Suffix string
@@ -97,7 +98,7 @@ func Load(ctx context.Context, file io.Reader, o Options) (_ Result, err error) 
 	if l.header, err = ReadHeader(l.scanner.r); err != nil {
 		return Result{}, err
 	}
-	l.Database = cmp.Or(o.Database, defaultDatabase)
+	l.Database = cmp.Or(o.Database, l.header.Source, defaultDatabase)
 	if name := l.header.Database; name != "" {
 		if o.Suffix != "" || cmp.Or(o.Database, name) != name {
 			return Result{}, fmt.Errorf("this is a dump of the database %s, which cannot be loaded under another name", name)

@@ -20,7 +20,6 @@ import (
 func TestBackupGuides(t *testing.T) {
 	c := newClusterWithBackups(t, 3)
 	c.Exec("CREATE DATABASE shop")
-	c.Exec("CREATE TABLE orders AS SELECT 1 AS id; CREATE TABLE items ()")
 	conn, err := c.Connect(t.Context())
 	require.NoError(t, err)
 	require.NoError(t, conn.Close(t.Context()))
@@ -29,10 +28,11 @@ func TestBackupGuides(t *testing.T) {
 	conn, err = pgx.ConnectConfig(t.Context(), shop)
 	require.NoError(t, err)
 	defer func() { _ = conn.Close(t.Context()) }()
-	for _, statement := range []string{"CREATE TABLE orders AS SELECT 2 AS id", "DROP TABLE orders"} {
-		_, err = conn.Exec(t.Context(), statement)
-		require.NoError(t, err)
-	}
+	_, err = conn.Exec(t.Context(), "CREATE TABLE orders AS SELECT 1 AS id; CREATE TABLE items ()")
+	require.NoError(t, err)
+	target := `--to "` + time.Now().Format(time.RFC3339Nano) + `"`
+	_, err = conn.Exec(t.Context(), "DROP TABLE orders")
+	require.NoError(t, err)
 
 	var text []byte
 	for _, page := range []string{"restore.md", "configure.md"} {
@@ -42,7 +42,6 @@ func TestBackupGuides(t *testing.T) {
 	}
 	commands := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?(pgregent (?:restore |\S+ --protected).*?)(?: +#.*)?$`).FindAllSubmatch(text, -1)
 	require.Greater(t, len(commands), 5, "too few commands found in the documentation")
-	target := `--to "` + time.Now().Format(time.RFC3339Nano) + `"`
 	workDir, discard := t.TempDir(), ""
 	for _, m := range commands {
 		line := regexp.MustCompile(`--to "[^"]*"`).ReplaceAllString(string(m[1]), target)

@@ -147,7 +147,7 @@ func (r *tableRig) dump(t *testing.T, tables ...string) (file, out string) {
 }
 
 func (r *tableRig) load(file string, options ...string) (string, error) {
-	return r.Members[0].Command(append([]string{"restore", "--load", file, "--database", "shop"}, options...)...)
+	return r.Members[0].Command(append([]string{"restore", "--load", file}, options...)...)
 }
 
 // restore dumps and loads, and returns the output of both commands.

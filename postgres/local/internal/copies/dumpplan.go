@@ -164,6 +164,7 @@ func (c *Copier) planDump(ctx context.Context, s *server, database string, table
 	if err := queryJSON(catalogCtx, conn, &objects, objectsSQL, "true"); err != nil {
 		return plan, err
 	}
+	plan.Source = database
 	if len(tables) == 0 {
 		plan.Database = database
 	} else if err := c.selectObjects(catalogCtx, s, conn, &plan, database, tables, objects); err != nil {
@@ -233,7 +234,8 @@ func resolveTables(ctx context.Context, s *server, database string, tables []str
 			return nil, fmt.Errorf("look up table %s: %w", table, err)
 		}
 		if oid == "" {
-			return nil, fmt.Errorf("database %s of the copy has no table %s", database, table)
+			return nil, fmt.Errorf("database %s of the copy has no table %s; check the name, its quoting as in SQL and --database",
+				database, table)
 		}
 		oids = append(oids, oid)
 	}
