@@ -56,6 +56,7 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 	a := s.app
 	printStep := func(p admin.Progress) { a.printLine("%s %s", time.Now().Format(time.TimeOnly), p.Message) }
 	options := admin.InPlaceOptions{Target: o.target, Undo: o.undo, Progress: printStep}
+	planning := admin.Progress{Message: "planning, which waits for the archiver; if that is slow, `pgregent check` shows the cause"}
 	var plan admin.InPlacePlan
 	switch {
 	case o.cancel:
@@ -66,9 +67,11 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 	case o.confirm:
 		plan, err = s.admin.AwaitStagedRestore(ctx, printStep)
 	case o.dryRun:
+		printStep(planning)
 		plan, err = s.admin.PlanRestore(ctx, options)
 	default:
 		a.printLine("Every member restores a copy. Cluster %s keeps running until the restore is confirmed.", s.config.Scope)
+		printStep(planning)
 		plan, err = s.admin.StageRestore(ctx, options)
 	}
 	if err != nil {
