@@ -50,6 +50,9 @@ func (r *repository) Backup(ctx context.Context, o backup.Options) (backup.Backu
 		in.Env = []string{"TZ=" + zone}
 		_, err = r.execute(ctx, in)
 	}
+	if backrest.HasStatus(err, backrest.StatusFileWrite) { // The message can lack the error of the operating system.
+		err = fmt.Errorf("%w; check the repository's free space with `pgregent backup list`", err)
+	}
 	if err != nil {
 		return backup.Backup{}, err
 	}

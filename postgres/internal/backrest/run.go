@@ -27,6 +27,7 @@ const (
 	StatusChecksumError = 26
 	StatusFormatError   = 29
 	StatusFileMissing   = 55
+	StatusFileWrite     = 64
 	StatusCryptoError   = 95
 )
 
