@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -68,4 +69,11 @@ func TestPlanWarnsOfUnarchivedWAL(t *testing.T) {
 	r, err = m.PlanRecovery(t.Context(), backup.Target{XID: uint64(archived.XID)}, progress)
 	require.NoError(t, err)
 	require.Empty(t, r.Warning)
+
+	for _, tooEarly := range []backup.Target{{LSN: r.Backup.Stop.LSN - 1}, {Time: r.Backup.StoppedAt.Add(-time.Second)}} {
+		steps = ""
+		_, err = m.PlanRecovery(t.Context(), tooEarly, progress)
+		require.ErrorIs(t, err, api.ErrRejected)
+		require.NotContains(t, steps, flushStep, "more WAL cannot make %+v restorable", tooEarly)
+	}
 }

@@ -208,12 +208,14 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress fu
 	}
 	defer func() { _ = repo.Close() }()
 	s := &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}
+	var latest backup.Backup // No WAL before its end is still to be archived.
 	plan := func() (backup.Recovery, error) {
 		progress("choosing a backup")
 		inv, err := m.readInventory(ctx, s, *settings.Backups)
 		if err != nil {
 			return backup.Recovery{}, err
 		}
+		latest, _ = inv.latest(inv.current)
 		return s.planRestore(ctx, inv, t)
 	}
 
@@ -222,7 +224,9 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress fu
 	}
 	// The other targets depend on how far the archive goes, even if they can be reached.
 	if isFixed := !t.Time.IsZero() || t.LSN != 0; isFixed {
-		if r, err := plan(); !errors.Is(err, api.ErrRejected) || t.Time.After(time.Now()) {
+		r, err := plan()
+		precedesLatest := t.LSN < latest.Stop.LSN && t.Time.Before(latest.StoppedAt)
+		if !errors.Is(err, api.ErrRejected) || precedesLatest || t.Time.After(time.Now()) {
 			return r, err
 		}
 	}
