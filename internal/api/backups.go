@@ -103,6 +103,8 @@ type RestoreTestResult struct {
 type BackupTool struct {
 	// NoBlockIncremental says why the member cannot restore block incremental backups. It is empty if it can.
 	NoBlockIncremental string `json:"no_block_incremental,omitempty"`
+	// RepositoryError says why the member cannot read the repository. It is empty if it can.
+	RepositoryError string `json:"repository_error,omitempty"`
 }
 
 // BackupSource is the response to POST /backup-source.

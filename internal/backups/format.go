@@ -4,29 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // toolRequestTimeout is how long a backup waits for the members to describe their tools.
 const toolRequestTimeout = 10 * time.Second
-
-// DescribeTool returns what this member's backup tool supports.
-func (m *Manager) DescribeTool(ctx context.Context) (api.BackupTool, error) {
-	repo, _, err := m.open(ctx)
-	if err != nil {
-		return api.BackupTool{}, err
-	}
-	defer func() { _ = repo.Close() }()
-	if err := repo.CheckBlockIncremental(); err != nil {
-		return api.BackupTool{NoBlockIncremental: err.Error()}, nil
-	}
-	return api.BackupTool{}, nil
-}
 
 // chooseFormat makes a backup block incremental if every member can restore that. It asks them each time, because a package
 // may be installed or a member may join at any time.
@@ -55,23 +39,13 @@ func (j job) chooseFormat(ctx context.Context, o *backup.Options) error {
 
 // askAboutBlockIncremental returns why members cannot restore block incremental backups, or nil if none says so.
 func (j job) askAboutBlockIncremental(ctx context.Context) (objection error, allResponded bool) {
-	ctx, cancel := context.WithTimeout(ctx, toolRequestTimeout)
-	defer cancel()
-	r := j.Member.Report()
-	objections, failed := make([]error, len(r.Cluster.Members)), make([]bool, len(r.Cluster.Members))
-	var requests sync.WaitGroup
-	for i, member := range r.Cluster.Members {
-		if member.Name == r.Name {
-			continue
+	tools, allResponded := j.describeOtherTools(ctx, toolRequestTimeout)
+	objection = j.surveyor.repo.CheckBlockIncremental()
+	for name, tool := range tools {
+		allResponded = allResponded && tool.RepositoryError == ""
+		if tool.NoBlockIncremental != "" {
+			objection = errors.Join(objection, fmt.Errorf("%s: %s", name, tool.NoBlockIncremental))
 		}
-		requests.Go(func() {
-			var tool api.BackupTool
-			failed[i] = j.call(ctx, member, api.BackupToolPath, struct{}{}, &tool) != nil
-			if tool.NoBlockIncremental != "" {
-				objections[i] = fmt.Errorf("%s: %s", member.Name, tool.NoBlockIncremental)
-			}
-		})
 	}
-	requests.Wait()
-	return errors.Join(append(objections, j.surveyor.repo.CheckBlockIncremental())...), !slices.Contains(failed, true)
+	return objection, allResponded
 }

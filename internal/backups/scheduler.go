@@ -118,6 +118,8 @@ type scheduler struct {
 	observeRetry backoff
 	listingTime  time.Duration // of the last listing that has succeeded
 
+	memberErrors map[string]string // as of the last request for a refresh
+
 	// The archiver has had work, and has stayed at archived, since archivedAt.
 	archived   wal.LSN
 	archivedAt time.Time
@@ -272,6 +274,7 @@ func (s *scheduler) run(ctx context.Context) {
 			}
 			if r.retry || time.Since(s.attemptedAt) > time.Second { // A reader must not keep the repository busy.
 				s.observe(ctx)
+				s.memberErrors = s.findMemberErrors(ctx)
 				s.publish(ctx)
 			}
 			close(r.done)
@@ -618,8 +621,10 @@ func (s *scheduler) publish(ctx context.Context) {
 		return
 	}
 	status := withSettings(s.newStatus(*settings.Backups), *settings.Backups)
+	status.MemberErrors = s.memberErrors
 	s.published.Store(new(status))
 
+	status.MemberErrors = nil // The DCS would keep them after the repair.
 	status.Backups = status.Backups[max(0, len(status.Backups)-maxPublishedBackups):]
 	status.Policy.TestQuery = backup.Query{} // It is a protected setting, and may reveal data.
 	unchanged := status

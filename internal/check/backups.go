@@ -2,6 +2,7 @@ package check
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -45,6 +46,11 @@ func (e *evaluation) checkBackups() *health.Backups {
 	}
 	s.Policy = s.Policy.WithDefaults()
 	isKnown := e.checkRepositoryAccess(s)
+	for _, name := range slices.Sorted(maps.Keys(s.MemberErrors)) {
+		e.addFinding(Warning, codeRepositoryUnreachable, printable(name),
+			"the member cannot restore from the backup repository, and may not archive after a failover: "+printable(s.MemberErrors[name]),
+			"give it the same mount, access and pgBackRest as the leader; `pgregent backup enable --dry-run` tests all members")
+	}
 	if s.ReadOnly {
 		e.addFinding(Warning, codeRepositoryReadOnly, "",
 			"the cluster was restored from its repository and does not write to it yet, so nothing since the restore is backed up",

@@ -28,6 +28,8 @@ type Status struct {
 	// held at ObservedAt, which may be gone, and Ranges is empty.
 	Unconfirmed bool  `json:"unconfirmed,omitempty"`
 	Space       Space `json:"space,omitzero"`
+	// MemberErrors says, by name, why other members cannot use a repository that the leader can. The DCS does not have it.
+	MemberErrors map[string]string `json:"member_errors,omitempty"`
 
 	Backups []Entry `json:"backups,omitempty"` // oldest first
 	Ranges  []Range `json:"ranges,omitempty"`  // oldest first

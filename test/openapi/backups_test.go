@@ -134,7 +134,7 @@ func (fakeBackups) RunRestoreTest(context.Context, api.RestoreTestRequest) (api.
 }
 
 func (fakeBackups) DescribeTool(context.Context) (api.BackupTool, error) {
-	return api.BackupTool{NoBlockIncremental: "too old"}, nil
+	return api.BackupTool{NoBlockIncremental: "too old", RepositoryError: "not mounted"}, nil
 }
 
 func (fakeBackups) ServeBackup(context.Context) (api.BackupSource, error) {

@@ -2,12 +2,15 @@ package backups
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -51,4 +54,32 @@ func TestDamagedBaseOfBlockIncrementalBackup(t *testing.T) {
 	for _, e := range status.Backups {
 		require.Equal(t, e.Label == base.Label || e.Base == base.Label, e.Unusable != "", e.Label)
 	}
+}
+
+// TestStandbyThatCannotRestore gives a standby a pgBackRest that first is too old, and then sees an empty directory.
+func TestStandbyThatCannotRestore(t *testing.T) {
+	old, err := exec.LookPath("pgbackrest")
+	require.NoError(t, err)
+	useNewestPgBackRest(t)
+	c, _ := initWithBackups(t)
+	require.True(t, c.awaitTestedFullBackup(1).Backups[0].BlockIncremental)
+	bin := t.TempDir()
+	install := func(command string) {
+		require.NoError(t, atomicfile.Write(filepath.Join(bin, "pgbackrest"), []byte("#!/bin/sh\nexec "+command+"\n"), 0o700))
+	}
+	install(os.Getenv("PGREGENT_PGBACKREST") + ` "$@"`)
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	c.Join("pg2")
+	c.AwaitHealthy()
+
+	install(old + ` "$@"`)
+	require.Contains(t, c.awaitFinding("repository_unreachable", health.SeverityWarning).Text(), "2.53")
+	c.run("backup", "run")
+	c.awaitBackups("the standby can restore the latest backup", func(s backup.Status) bool {
+		latest, _ := s.LatestUsable()
+		return !latest.BlockIncremental && len(s.MemberErrors) == 0
+	})
+
+	install(old + ` "$@" $([ "$1" = version ] || echo --repo1-path=` + t.TempDir() + `)`)
+	require.Contains(t, c.awaitFinding("repository_unreachable", health.SeverityWarning).Text(), "mounted")
 }
