@@ -377,6 +377,8 @@ func (s *scheduler) observe(ctx context.Context) {
 		s.Log.Info("backup repository is available again")
 		s.observeRetry = backoff{}
 		s.hasExpiredWhileFull = false
+		// The fault explains why the archiver has made no progress so far, so that must not count as another one.
+		s.archivedAt = time.Time{}
 		for _, retry := range s.jobRetries { // The jobs that the fault has failed need not wait any longer.
 			retry.until = time.Time{}
 		}
