@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
@@ -60,7 +63,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err := s.checkPagesNotAheadOfWAL(ctx, control, conf.Upstream()); err != nil {
 		return postgres.Command{}, err
 	}
-	env, err := s.postmasterEnv(conf.Parameters)
+	env, err := s.preparePostmaster(conf.Parameters)
 	if err != nil {
 		return postgres.Command{}, err
 	}
@@ -146,15 +149,30 @@ func (s *Server) SetStandbySignal(ctx context.Context, present bool) error {
 	return s.dir.SetStandbySignal(present)
 }
 
-// postmasterEnv returns the postmaster's environment, and clears the lock files that a dead server has left.
-func (s *Server) postmasterEnv(parameters map[string]string) ([]string, error) {
+// preparePostmaster creates the postmaster's temporary directories, clears the lock files that a dead server has left,
+// and returns the postmaster's environment.
+func (s *Server) preparePostmaster(parameters map[string]string) ([]string, error) {
 	// If a variable is repeated, getenv returns the first value.
 	env := append(s.client.ReceiverEnv(), programs.ServerEnv(os.Environ())...)
+	if arenas, ok := os.LookupEnv("PG_MALLOC_ARENA_MAX"); ok { // Patroni's way to give PostgreSQL another value than its own
+		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "MALLOC_ARENA_MAX=") })
+		env = append(env, "MALLOC_ARENA_MAX="+arenas)
+	}
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
-	const socketDirs = "unix_socket_directories"
-	dirs := cmp.Or(parameters[socketDirs], pgconf.ReadWithIncludes(s.dir.ConfigFile())[socketDirs])
-	lockEnv, err := pgproc.ClearStaleLocks(s.cfg.DataDir, pgproc.SocketLocks(s.cfg.DataDir, dirs, parameters["port"])...)
+	inFile := pgconf.ReadWithIncludes(s.dir.ConfigFile())
+	setting := func(name string) string { return cmp.Or(parameters[name], inFile[name]) }
+	// These directories are often on a file system that is empty after a reboot, or in a new Pod.
+	socketDirs := pgproc.SocketDirs(s.cfg.DataDir, setting("unix_socket_directories"))
+	for _, dir := range socketDirs {
+		if err := os.MkdirAll(dir, 0o755); err != nil { // Clients may run as other users.
+			return nil, fmt.Errorf("create a directory of unix_socket_directories: %w; create it, or change the parameter", err)
+		}
+	}
+	if dir := setting("stats_temp_directory"); filepath.IsAbs(dir) && s.programs.Major() < 15 {
+		_ = os.MkdirAll(dir, 0o700) // PostgreSQL starts without it, and logs the cause.
+	}
+	lockEnv, err := pgproc.ClearStaleLocks(s.cfg.DataDir, pgproc.SocketLocks(socketDirs, parameters["port"])...)
 	return append(env, lockEnv...), err
 }

@@ -77,3 +77,27 @@ func TestStartWithDamagedLockFiles(t *testing.T) {
 		require.FileExists(t, path)
 	}
 }
+
+// A temporary file system is empty after a reboot, and in every new Pod.
+func TestStartCreatesDirectories(t *testing.T) {
+	t.Setenv("MALLOC_ARENA_MAX", "1")
+	t.Setenv("PG_MALLOC_ARENA_MAX", "4")
+	volatile := filepath.Join(t.TempDir(), "run")
+	passFile := filepath.Join(volatile, "secrets", "pgpass")
+	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) { c.PGPass = passFile })
+	settings := with(r.settings(), "unix_socket_directories", fmt.Sprintf(`%s/a, "%[1]s/b"`, volatile))
+	r.must(r.Initdb(t.Context(), nil))
+	for range 2 {
+		require.NoError(t, os.RemoveAll(volatile))
+		r.start(postgres.RoleReplica, settings, postgres.Upstream{Name: "absent", Host: "127.0.0.1", Port: 1})
+		require.FileExists(t, passFile)
+		for _, dir := range []string{"a", "b"} {
+			require.FileExists(t, filepath.Join(volatile, dir, fmt.Sprintf(".s.PGSQL.%d.lock", r.port)))
+		}
+		r.proc.Kill()
+	}
+	command, err := r.Command(t.Context(), postgres.RoleReplica)
+	require.NoError(t, err)
+	require.Contains(t, command.Env, "MALLOC_ARENA_MAX=4")
+	require.NotContains(t, command.Env, "MALLOC_ARENA_MAX=1")
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -296,6 +298,9 @@ func (cl *Client) WriteReceiverPassFile() error {
 	lines := passFileLines(cl.WorkingCredentials(Replication), up.Port, up.Host)
 	if len(lines) == 0 {
 		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(cl.cfg.PGPass), 0o700); err != nil {
+		return fmt.Errorf("create the directory of the password file: %w; create it, or change postgresql.pgpass", err)
 	}
 	if _, err := atomicfile.WriteIfChanged(cl.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write password file: %w", err)

@@ -58,17 +58,24 @@ func removeDamagedPIDFile(dataDir string) error {
 	return atomicfile.Remove(path)
 }
 
-// SocketLocks returns the paths of a port's lock files in dirs, which is a value of unix_socket_directories of the server in
-// dataDir, and in the directories that builds of PostgreSQL use by default.
-func SocketLocks(dataDir, dirs, port string) (paths []string) {
-	for _, dir := range append(strings.Split(dirs, ","), "/var/run/postgresql", "/tmp") {
+// SocketDirs returns the absolute paths in value, which is unix_socket_directories of the server in dataDir.
+func SocketDirs(dataDir, value string) (dirs []string) {
+	for dir := range strings.SplitSeq(value, ",") {
 		dir = strings.Trim(dir, ` "`)
-		if dir == "" || strings.HasPrefix(dir, "@") { // An abstract socket has no lock file.
+		if dir == "" || strings.HasPrefix(dir, "@") { // An abstract socket has no directory.
 			continue
 		}
 		if !filepath.IsAbs(dir) {
 			dir = filepath.Join(dataDir, dir)
 		}
+		dirs = append(dirs, dir)
+	}
+	return dirs
+}
+
+// SocketLocks returns the paths of a port's lock files in dirs, and in the directories that builds of PostgreSQL use by default.
+func SocketLocks(dirs []string, port string) (paths []string) {
+	for _, dir := range slices.Concat(dirs, []string{"/var/run/postgresql", "/tmp"}) {
 		paths = append(paths, filepath.Join(dir, ".s.PGSQL."+port+".lock"))
 	}
 	return paths

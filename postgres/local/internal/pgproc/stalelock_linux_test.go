@@ -62,7 +62,7 @@ func TestClearStalePIDFile(t *testing.T) {
 // The lock of a socket must remain in force at each stage of its server's start.
 func TestClearStaleSocketLock(t *testing.T) {
 	data, otherData := t.TempDir(), t.TempDir()
-	path := SocketLocks(data, `@abstract, "."`, "5432")[0]
+	path := SocketLocks(SocketDirs(data, `@abstract, "."`), "5432")[0]
 	isKept := func(content string) bool {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 		_, err := ClearStaleLocks(data, path)
