@@ -77,10 +77,7 @@ func podServiceEndpoint(s configfile.Section, c *config.Config) (*kubernetes.Ser
 		ports = []any{map[string]any{}}
 	}
 	for _, p := range ports {
-		m, ok := p.(map[string]any)
-		if !ok {
-			return nil, fmt.Errorf("ports has %v, expected a mapping with name, port and protocol", p)
-		}
+		m, _ := p.(map[string]any) // the type was checked when the file was loaded
 		port := configfile.Section(m)
 		number, err := port.Int("port")
 		if err != nil {

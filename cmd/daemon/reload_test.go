@@ -66,6 +66,7 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 		"a string": "x", "an integer": 7, "true or false": true, "a list": []any{"x"},
 		"a mapping":         map[string]any{"x": "y"},
 		"a list of options": []any{"x"}, "a string or a list": []any{"x"}, "anything": "x",
+		"a list of mappings": []any{map[string]any{"x": "y"}},
 	}
 	v := examples[s.Type]
 	before, after = map[string]any{}, map[string]any{}

@@ -119,7 +119,7 @@ kubernetes.namespace | a string | a | default | The Kubernetes namespace. The to
 kubernetes.use_endpoints | true or false | a | off | Stores the keys in Endpoints instead of ConfigMaps. The Service with the cluster's name then routes to the leader.
 kubernetes.service | a string | a | - | Without use_endpoints, the name of a Service without a selector. An EndpointSlice with the same name routes it to the leader.
 kubernetes.pod_ip | a string | a | from postgresql.connect_address | The Pod's IP address, to which the Service routes.
-kubernetes.ports | anything | a | 5432 | The ports of the Service, as a list of name, port and protocol. The names must match the Service's.
+kubernetes.ports | a list of mappings | a | 5432 | The ports of the Service, as a list of name, port and protocol. The names must match the Service's.
 kubernetes.role_label | a string | a | role | The name of the Pod label that contains the member's role.
 kubernetes.leader_label_value | a string | a | primary | The value of role_label on the leader.
 kubernetes.follower_label_value | a string | a | replica | The value of role_label on a replica.

@@ -81,7 +81,7 @@ func parseEnvValue(path, value string) (any, error) {
 		k = KindList
 	}
 	switch k {
-	case KindList, KindTextOrList, KindMap, KindOptions:
+	case KindList, KindTextOrList, KindMap, KindOptions, KindMapList:
 		text := strings.TrimSpace(value)
 		if k == KindMap && !strings.HasPrefix(text, "{") && !strings.Contains(text, "\n") {
 			text = "{" + text + "}"

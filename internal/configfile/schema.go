@@ -22,7 +22,9 @@ const (
 	// A list of strings or single-entry mappings, or a mapping, as used for initdb and pg_basebackup options.
 	KindOptions    = "a list of options"
 	KindTextOrList = "a string or a list"
-	KindAny        = "anything"
+	KindMapList    = "a list of mappings"
+	// The code that reads a setting of this type must refuse what it cannot use. Its environment variable is a string.
+	KindAny = "anything"
 )
 
 // checkSchema validates the tree against the schema. A wrong type is an error that gives the key, value and expected
@@ -99,6 +101,9 @@ func matchesType(k string, v any) bool {
 	case float64:
 		return k == KindText || k == KindAny
 	case []any:
+		if k == KindMapList {
+			return !slices.ContainsFunc(v, func(item any) bool { return !matchesType(KindMap, item) })
+		}
 		return k == KindList || k == KindOptions || k == KindTextOrList || k == KindAny
 	case map[string]any:
 		return k == KindMap || k == KindOptions || k == KindAny

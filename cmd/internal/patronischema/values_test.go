@@ -106,7 +106,7 @@ func mentions(messages []string, path string) bool {
 func TestNoLocalValueIsMisread(t *testing.T) {
 	all := forms(t)
 	for _, s := range configfile.Settings() {
-		if s.Type == "anything" || s.Type == "a list of options" {
+		if s.Type == "anything" || s.Type == "a list of options" || s.Type == "a list of mappings" {
 			continue // These have parsers and tests of their own.
 		}
 		var accepted, misread []string
