@@ -106,3 +106,16 @@ func TestStalledArchivingIsReported(t *testing.T) {
 		b.until("the problem clears", 20*time.Second, func() bool { return !l.reports(problem.ArchiveStalled) })
 	})
 }
+
+// pgregent check concludes from a missing archive position that no WAL is archived.
+func TestArchivePositionWithoutSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, withoutSlots(), "a")
+		defer b.stop()
+		const archived = wal.LSN(0x1000000)
+		a := b.nodes["a"]
+		a.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN = archived })
+		b.until("the leader reports the archive position", time.Minute, func() bool { return a.node.Report().Archived == archived })
+		require.Empty(t, a.node.Report().Slots)
+	})
+}

@@ -459,10 +459,13 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 // PositionsToPublish returns the positions to publish in the REST API. A primary publishes all slots and the archive
 // position. A replica publishes the logical slots that are ready for a failover.
 func (s *Slots) PositionsToPublish() (out map[string]wal.LSN, archived wal.LSN) {
-	if !s.server.Responding || !s.config.Settings.UseSlots {
+	isPrimary := s.server.Role == postgres.RolePrimary
+	switch {
+	case !s.server.Responding, !isPrimary && !s.config.Settings.UseSlots:
 		return nil, 0
-	}
-	if s.server.Role == postgres.RolePrimary {
+	case !s.config.Settings.UseSlots:
+		return nil, s.archive.status().Until
+	case isPrimary:
 		st := s.LeaderStatus()
 		return st.Slots, st.Archive.Until
 	}
