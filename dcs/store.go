@@ -112,6 +112,9 @@ type Item struct {
 // Snapshot is a consistent view of all keys under the prefix.
 type Snapshot struct {
 	Items []Item // in ascending order of Key
+	// HolderDeleted reports that the platform has deleted the environment in which the holder of the lease runs, such as
+	// its Pod. The process may still be running. Only Read sets it, and a backend that cannot know leaves it false.
+	HolderDeleted bool
 }
 
 // Item returns the item with the given key and reports whether it exists.

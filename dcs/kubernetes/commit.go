@@ -250,7 +250,8 @@ func (s *Store) propagateCommittedChanges(ctx context.Context, c *clusterView) (
 // planLeaderObjectUpdate returns the transaction log after ops, and the changes to the other annotations of the object that
 // holds the log.
 func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
-	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string)}
+	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string),
+		HolderPod: c.txnLog.HolderPod}
 	for key, e := range c.txnLog.Keys {
 		switch p, ok := knownLocations[key]; {
 		case ok && e.Sum != p.checksum(c.annotations(p.objectSuffix)): // overwritten by another program
@@ -281,6 +282,7 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 	}
 	if _, ok := versions["lease"]; ok {
 		s.updateLeaderRenewTime(c, next, change, ttl)
+		next.HolderPod = s.ownPodIfLeader(next)
 	}
 	maps.DeleteFunc(next.Ahead, func(_ string, set map[string]*string) bool { return len(set) == 0 })
 	if len(next.Ahead) > 0 {

@@ -37,6 +37,8 @@ type Store struct {
 	cachedView         *clusterView                // the newest known view
 	endpointSliceState endpointSliceState
 	highWater          newestSeenTxn
+	// ownPod is the podIdentity of the first Pod that was seen under this member's name. A later one is a replacement.
+	ownPod string
 	// Time of the last conflict with another Store's transaction; 0 if never.
 	lastConflictAt time.Duration
 
@@ -107,7 +109,9 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 		return dcs.Snapshot{}, err
 	}
 	s.detectLaggingWatches(c)
-	return s.snapshot(c), nil
+	snap := s.snapshot(c)
+	snap.HolderDeleted = s.isHolderPodDeleted(ctx, c)
+	return snap, nil
 }
 
 // snapshot copies the keys of a view, without the prefix.
@@ -168,6 +172,9 @@ func (s *Store) cacheView(c *clusterView) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.recordNewestSeenTxn(c)
+	if v := s.config.Service; v != nil && s.ownPod == "" {
+		s.ownPod = podIdentity(c.pods[v.Pod])
+	}
 	if last := s.cachedView; last != nil {
 		if parseResourceVersion(last.objectsVersion) > parseResourceVersion(c.objectsVersion) {
 			last, c = c, last

@@ -32,6 +32,10 @@ type txnLog struct {
 	Ahead map[string]map[string]*string `json:"ahead,omitempty"`
 	At    uint64                        `json:"at,omitempty"`
 
+	// HolderPod is the podIdentity of the leader that wrote the lease record, or empty if another client wrote it. Unlike
+	// the leader key, it outlasts the leader's session.
+	HolderPod string `json:"pod,omitempty"`
+
 	// Kind, on a Pod, is the kind of object in which this member stores the cluster's other keys.
 	Kind string `json:"kind,omitempty"`
 }

@@ -1,13 +1,16 @@
 package e2e
 
 import (
+	"net/http"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -70,4 +73,29 @@ func TestKubernetesOutage(t *testing.T) {
 		})
 	}
 	require.Zero(t, w.LostWrites())
+}
+
+// TestKubernetesDeletedLeader cuts the leader off from the API server, which it survives on failsafe grants. Then its Pod is
+// replaced while its processes keep running, as after a forced deletion on a node without a kubelet.
+func TestKubernetesDeletedLeader(t *testing.T) {
+	api := kubernetesserver.Start(t, 1)
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig + "\n    failsafe_mode: true",
+		StoreType: "kubernetes", Scope: "demo", Kubernetes: &rig.Kubernetes{Cluster: api}, ProxyDCS: true})
+	c.StartAll()
+	old := c.AwaitReady()
+	old.DCSProxy.SetMode(dcstest.Refuse)
+	const pods = "namespaces/demo/pods"
+	api.MustRequest(http.MethodPatch, pods+"/"+old.Name, map[string]any{"metadata": map[string]any{"labels": nil}}, nil)
+	require.False(t, rig.Await(10*time.Second, func() bool { return !old.IsPrimary() }), // ttl is 8 s
+		"a leader whose Pod exists must keep its grants")
+
+	api.MustRequest(http.MethodDelete, pods+"/"+old.Name+"?gracePeriodSeconds=0", nil, nil)
+	api.MustRequest(http.MethodPost, pods, map[string]any{
+		"metadata": map[string]any{"name": old.Name, "labels": map[string]any{"cluster-name": "demo"}},
+		"spec":     map[string]any{"containers": []any{map[string]any{"name": "postgres", "image": "none"}}},
+	}, nil)
+	rig.Eventually(t, 30*time.Second, "another member is the primary", func() bool {
+		return slices.ContainsFunc(c.OtherNodes(old), (*rig.Node).IsPrimary)
+	})
+	require.False(t, old.IsPrimary())
 }

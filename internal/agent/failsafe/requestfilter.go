@@ -62,6 +62,7 @@ type filterState struct {
 	epochSince       time.Duration // when this process first read the epoch
 	readAt           time.Duration // when the last read was sent
 	olderStampReadAt time.Duration // when the last read was sent that returned an older stamp; 0 if none did
+	holderDeleted    bool          // the last read showed that the lease holder's Pod was deleted
 }
 
 // requestFilter refuses failsafe requests that no member of the cluster can have sent (rule R14). It is safe for
@@ -178,9 +179,14 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 	// A holder that was replaced may not know that yet, and may ask for one ttl. Its request is not forged, so it is
 	// left to the voter.
 	epochEstablished := s.recordTTL > 0 && now-s.epochSince > s.MaxTTL
+	// A leader whose Pod was deleted has lost its credentials for good, and grants would keep it the primary forever.
+	// While this member cannot read the DCS, it may be the only primary that the cluster can have.
+	knownDeleted := s.holderDeleted && now-s.readAt < s.MaxTTL
 	switch ttl := time.Duration(q.TTL); {
 	case ttl > s.MaxTTL+ttlTolerance:
 		return fmt.Errorf("ttl %v is longer than the cluster's ttl %v", ttl, s.MaxTTL)
+	case fromHolder && knownDeleted:
+		return errors.New("the Pod of the sender was deleted")
 	case fromHolder:
 		return nil
 	case q.Stamp.Epoch == s.Epoch:
@@ -232,6 +238,7 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 		next.failsafeMembers = record.Members
 		next.epochSince = f.lease.EpochFirstSeenAt()
 		next.readAt = f.store.ReadSentAt
+		next.holderDeleted = f.store.Snapshot.HolderDeleted
 		next.olderStampReadAt = last.olderStampReadAt
 		if last.leaseStamp.Compare(next.leaseStamp) < 0 {
 			next.olderStampReadAt = last.readAt
