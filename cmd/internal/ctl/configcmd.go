@@ -297,9 +297,13 @@ func (a *app) runEditor(ctx context.Context, target configTarget, name string,
 	if program == "" {
 		return "", nil, errors.New("EDITOR environment variable is not set. editor or vi are not available")
 	}
-	f, err := os.CreateTemp("", strings.ReplaceAll(name, "/", "_")+"-config-*.yaml")
+	pattern := strings.ReplaceAll(name, "/", "_") + "-config-*.yaml"
+	f, err := os.CreateTemp("", pattern)
+	if err != nil { // A container with a read-only root file system still has a writable /dev/shm.
+		f, err = os.CreateTemp("/dev/shm", pattern)
+	}
 	if err != nil {
-		return "", nil, err
+		return "", nil, fmt.Errorf("create a file for the editor: %w; set TMPDIR to a writable directory", err)
 	}
 	keep := false
 	defer func() {

@@ -23,6 +23,7 @@ import (
 func TestUnusableSettings(t *testing.T) {
 	const stored = `{"ttl":20,"postgresql":{"parameters":{"max_connections":300}}}`
 	dir := t.TempDir()
+	t.Setenv("TMPDIR", filepath.Join(dir, "missing")) // The editor must also work without a temporary directory.
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o700))

@@ -59,16 +59,16 @@ var safePathPattern = regexp.MustCompile(`^[\w/.+-]{1,60}$`)
 
 // newSandbox creates the directory of a sandbox, in work if possible. close removes it.
 func (u *Upgrader) newSandbox(p oldClusterInfo, work string) (*sandbox, error) {
-	parent := work
-	if !safePathPattern.MatchString(parent) {
-		parent = os.TempDir()
+	var dir string
+	var err error
+	// A container with a read-only root file system still has a writable /dev/shm.
+	for _, parent := range []string{work, os.TempDir(), "/tmp", "/dev/shm"} {
+		if dir == "" && safePathPattern.MatchString(parent) {
+			dir, err = os.MkdirTemp(parent, "pgregent")
+		}
 	}
-	if !safePathPattern.MatchString(parent) {
-		parent = "/tmp"
-	}
-	dir, err := os.MkdirTemp(parent, "pgregent")
 	if err != nil {
-		return nil, fmt.Errorf("create a socket directory: %w", err)
+		return nil, fmt.Errorf("create a socket directory: %w; set TMPDIR to a writable directory", err)
 	}
 	s := &sandbox{u: u, oldInfo: p, dir: dir}
 	settings := maps.Clone(p.FileSettings)
