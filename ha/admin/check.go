@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -36,6 +37,9 @@ type CheckOptions struct {
 	// ExpectedMembers maps the names of members to the URLs of their REST APIs. They are checked even if the DCS does not
 	// list them, which shows why a member cannot register.
 	ExpectedMembers map[string]string
+	// Service, if not empty, is the host:port of the Kubernetes Service that must lead to the primary. It is not tested
+	// where the names of Services cannot be resolved.
+	Service string
 	// Deep, if not nil, also verifies the data files.
 	Deep *DeepCheck
 }
@@ -136,7 +140,16 @@ func (c *Client) collectShallowCheckFacts(ctx context.Context, o CheckOptions) (
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}
+	var serviceErr error
+	var probing sync.WaitGroup
+	if o.Service != "" {
+		probeCtx, cancel := context.WithTimeout(ctx, timeout/4)
+		defer cancel()
+		probing.Go(func() { serviceErr = check.ProbeService(probeCtx, o.Service) })
+	}
 	facts := check.Collect(ctx, source, timeout)
+	probing.Wait()
+	facts.ServiceErr = serviceErr
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled), c.isClosed(): // Healthy members would be reported as unreachable.
 		return check.Facts{}, newError(ErrUnavailable, "%w", c.contextErr(ctx))

@@ -29,6 +29,8 @@ type Facts struct {
 	// ThroughMembers reports that the members were asked to read the DCS, because this host has no access to it. The
 	// caller of Collect sets it.
 	ThroughMembers bool
+	// ServiceErr is the result of ProbeService, if the caller of Collect has run it.
+	ServiceErr error
 	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
 	Copy    *rest.DCSSnapshot
 	Members []Member

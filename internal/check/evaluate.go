@@ -62,6 +62,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkSiteNames()
 		e.checkMemberDifferences()
 		e.checkProtectedGenerations()
+		e.checkService()
 		result.LeaderSilence = e.longestLeaderSilence()
 		result.Backups = e.checkBackups()
 		if !e.checkUpgradeCutover() {

@@ -95,7 +95,9 @@ func (k *checkCommand) run(ctx context.Context, args []string) (health.CheckResu
 	for _, code := range k.ignore {
 		options.Ignore = append(options.Ignore, problem.Code(code))
 	}
-	return s.admin.Check(ctx, options)
+	result, err := s.admin.Check(ctx, options)
+	s.adaptFindings(result.Findings)
+	return result, err
 }
 
 // unknownCheckResult returns the result of a check that could not be run, for example because of an invalid option.
@@ -144,6 +146,7 @@ func (a *app) newCheckSession(args []string, timeout time.Duration) (*session, a
 	if err != nil {
 		return nil, options, err
 	}
+	options.Service = s.primaryService()
 	describesMember := s.config.Name != "" && s.config.RestAPI.ConnectAddress != ""
 	if describesMember && a.scope() == s.config.Scope {
 		options.ExpectedMembers = map[string]string{s.config.Name: s.config.RestAPI.URL()}

@@ -91,6 +91,9 @@ func (a *app) listCommand() *cobra.Command {
 				}
 				s.printProgress(c.Context())
 				o, err := s.admin.Overview(c.Context(), s.status, admin.OverviewOptions{})
+				if o.Verdict != nil {
+					s.adaptFindings(o.Verdict.Findings)
+				}
 				s.printMemberProblems(c.Context(), o)
 				if err != nil && s.status.Cached != nil && !verbose { // only the table is available
 					return nil

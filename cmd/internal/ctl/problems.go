@@ -66,9 +66,9 @@ func (s *session) printProblems(member string, problems []problem.Problem) {
 		if p.Code == problem.NotStreaming && s.status.InCutover {
 			continue // The primary is stopped on purpose.
 		}
-		a.printTableFootnote(" "+a.colorize(red, "Problem on "+member+":")+" ", causeAndCode(p))
+		a.printTableFootnote(" "+a.colorize(red, "Problem on "+member+":")+" ", s.adaptAdvice(causeAndCode(p)))
 		if p.Remedy != "" {
-			a.printTableFootnote("   Remedy: ", p.Remedy)
+			a.printTableFootnote("   Remedy: ", s.adaptAdvice(p.Remedy))
 		}
 	}
 }

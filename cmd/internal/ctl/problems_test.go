@@ -13,7 +13,8 @@ import (
 func TestProblemsDuringCutover(t *testing.T) {
 	printed := func(inCutover bool) string {
 		var out bytes.Buffer
-		s := &session{app: &app{Env: Env{Out: &out}}}
+		s := sessionFor(t, "etcd3: {host: etcd}")
+		s.app.Out = &out
 		s.status.InCutover = inCutover
 		s.printProblems("pg3", []problem.Problem{{Code: problem.NotStreaming}, {Code: problem.DiskFull}})
 		return out.String()

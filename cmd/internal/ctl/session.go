@@ -67,7 +67,7 @@ func (a *app) forEachSession(names []string, open, f func(*session) error) error
 		a.outcome.Cluster = s.config.Scope
 		a.outcome.Leader = s.status.Leader
 		if err != nil {
-			return err
+			return s.adaptError(err)
 		}
 	}
 	return nil

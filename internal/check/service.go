@@ -1,0 +1,48 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+)
+
+// ProbeService returns why the Kubernetes Service at address accepts no connection before ctx is done. It retries, because
+// the nodes apply a change of the endpoints with a delay. It returns nil if the cluster's DNS is not available.
+func ProbeService(ctx context.Context, address string) (firstErr error) {
+	const retryInterval = 250 * time.Millisecond
+	for {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err == nil {
+			_ = conn.Close()
+			return nil
+		}
+		if firstErr == nil { // A later attempt may fail only because the time is over.
+			firstErr = err
+			if lookup, ok := errors.AsType[*net.DNSError](err); ok && (!lookup.IsNotFound || !hasClusterDNS(ctx)) {
+				return nil
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return firstErr
+		case <-time.After(retryInterval):
+		}
+	}
+}
+
+// hasClusterDNS reports whether the name of the Service that every Kubernetes cluster has can be resolved.
+func hasClusterDNS(ctx context.Context) bool {
+	_, err := net.DefaultResolver.LookupHost(ctx, "kubernetes.default.svc")
+	return err == nil
+}
+
+// checkService reports a Service that fails although the leader's PostgreSQL is running.
+func (e *evaluation) checkService() {
+	leader, responds := e.respondingMember(e.clusterState.Leader.Name)
+	if e.ServiceErr != nil && responds && leader.Status.HasPosition {
+		e.addFinding(Critical, codeRouteBroken, leader.Name, "the primary's Service does not lead to the primary: "+e.ServiceErr.Error(),
+			"make sure that the Service exists and has no selector, that kubernetes.ports has the same port names as the Service, "+
+				"and that no NetworkPolicy blocks the port")
+	}
+}
