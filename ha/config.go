@@ -123,6 +123,10 @@ type Config struct {
 	StopTimeout time.Duration
 	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it in containers.
 	StopOnExit bool
+	// RemoveStandbySignalOnExit removes standby.signal when Run returns, if the node was the primary and the last running
+	// member, so that another tool can run pg_upgrade. Without that file, a manual start yields a primary that has no lease.
+	// Set it only if nothing but the node starts PostgreSQL for clients, as in a Kubernetes Pod.
+	RemoveStandbySignalOnExit bool
 
 	// Log receives the node's log; nil discards it. A blocked handler does not block the node: up to 4096 records are
 	// queued.
@@ -209,12 +213,15 @@ func (c Config) agentConfig() agent.Config {
 		Ready:                 c.Ready,
 		StopTimeout:           c.StopTimeout,
 		StopOnExit:            c.StopOnExit,
-		Log:                   c.Log,
-		Version:               c.Version,
-		Warnings:              c.Warnings,
-		CertificateExpiry:     c.CertificateExpiry,
-		Guard:                 c.Guard,
-		Clock:                 c.Clock,
+
+		RemoveStandbySignalOnExit: c.RemoveStandbySignalOnExit,
+
+		Log:               c.Log,
+		Version:           c.Version,
+		Warnings:          c.Warnings,
+		CertificateExpiry: c.CertificateExpiry,
+		Guard:             c.Guard,
+		Clock:             c.Clock,
 	}
 	if c.OnReload != nil {
 		a.OnReload = func(ctx context.Context) (settings.ReloadResult, error) {

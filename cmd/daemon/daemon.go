@@ -222,6 +222,8 @@ func (d *daemon) run(ctx context.Context) error {
 		Ready:               func() { systemd.Notify("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
+		// The kubelet sets this variable in every container.
+		RemoveStandbySignalOnExit: c.DCSSectionName() == "kubernetes" && os.Getenv("KUBERNETES_SERVICE_PORT") != "",
 	})
 	if err != nil {
 		return err

@@ -133,6 +133,9 @@ type Config struct {
 	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it if no process outlives the
 	// agent, as in a container.
 	StopOnExit bool
+	// RemoveStandbySignalOnExit lets other tools run pg_upgrade on the last primary of a cluster that was shut down without
+	// a pause. Set it only if nothing but the agent starts PostgreSQL as a server for clients, as in a Pod.
+	RemoveStandbySignalOnExit bool
 	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
 	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
 	OnReload func(context.Context) (settings.ReloadResult, error)

@@ -3,28 +3,33 @@ package agent
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// This file lets other tools run pg_upgrade while the cluster is paused. Package policy has the decisions, and
-// docs/decisions/2026-12-26-upgrades-by-other-tools.md the reasons.
+// This file lets other tools run pg_upgrade while the cluster is paused or, on Kubernetes, shut down. Package policy has
+// the decisions, and docs/decisions/2026-12-26-upgrades-by-other-tools.md the reasons.
 
 // standbySignalTimeout limits the creation or removal of standby.signal.
 const standbySignalTimeout = 10 * time.Second
 
 // isLastPrimaryOfPausedCluster reports whether the data directory is that of the last leader's primary in a paused cluster.
 // It then has no standby.signal, with which pg_upgrade fails.
-func (n *Node) isLastPrimaryOfPausedCluster() bool {
+func (n *Node) isLastPrimaryOfPausedCluster() bool { return n.config.Pause && n.isLastPrimary() }
+
+// isLastPrimary reports whether the data directory is that of the last leader's primary, as far as this node knows.
+func (n *Node) isLastPrimary() bool {
 	record, _, valid, _ := n.lease.Record()
 	leader := n.store.Leader.Name // A Patroni member does not write the lease record.
 	isLastLeader := valid && record.Holder == n.cfg.Name && (leader == "" || leader == n.cfg.Name)
-	if !n.config.Pause || n.config.StandbyCluster || !n.postgres.CanSetStandbySignal() {
+	if n.config.StandbyCluster || !n.postgres.CanSetStandbySignal() {
 		return false
 	}
 	isReplaced := n.lineage.StandbySignalState.Replaced || n.store.HasOtherPrimary(n.cfg.Name) // by a manual promotion
@@ -99,6 +104,29 @@ func (n *Node) reconcileStandbySignal(ctx context.Context) {
 		n.inbox.WakeLoop()
 		return nil
 	})
+}
+
+// removeStandbySignalOnExit removes standby.signal if this node has shut down the whole cluster: it was the primary, its
+// server has stopped cleanly, and no other member is left to succeed it.
+//
+// This cannot give the cluster two primaries. The agent never takes the absence of the file as a right to be the primary:
+// the next guard writes the file again when it starts, and removes it only under a lease. The file protects only against
+// starts without the agent, which Config.RemoveStandbySignalOnExit rules out.
+func (n *Node) removeStandbySignalOnExit(ctx context.Context) {
+	hasOtherMembers := slices.ContainsFunc(n.store.Members, func(m cluster.Member) bool {
+		return m.Name != n.cfg.Name && m.State != cluster.StateStopped
+	})
+	isShutDown := n.server.Control.State == postgres.ControlShutDown && !n.guard.Postmaster.Running
+	if !n.cfg.RemoveStandbySignalOnExit || n.store.ReadErr != nil || hasOtherMembers || !isShutDown || !n.isLastPrimary() {
+		return
+	}
+	if err := sched.RunWithTimeout(ctx, n.host, standbySignalTimeout, func(ctx context.Context) error {
+		return n.postgres.SetStandbySignal(ctx, false)
+	}); err != nil {
+		n.log.Warn("failed to remove standby.signal; remove it before running pg_upgrade", "error", err)
+		return
+	}
+	n.log.Info("removed standby.signal because the whole cluster is shut down; a manual start yields a primary")
 }
 
 // manuallyUpgradedMajor returns the major version of the data directory if its system identifier differs from the one in

@@ -314,6 +314,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			}
 			if !n.config.Pause {
 				n.guard.RequestExit(runCtx)
+				n.removeStandbySignalOnExit(runCtx)
 			}
 			return n.storeClosedError()
 		}

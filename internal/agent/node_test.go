@@ -81,6 +81,7 @@ type bubbleNode struct {
 	done   chan error
 	events chan callbacks.Event
 
+	isInPod   bool
 	peers     peers.Client // defaults to the bubble
 	api       string       // host of its APIURL; defaults to its name
 	scope     string       // defaults to "demo"
@@ -226,7 +227,7 @@ func (b *bubble) start(name string) {
 		APIURL:  "http://" + cmp.Or(n.api, name) + "/patroni",
 		ConnURL: "postgres://" + name + ":5432/postgres", StateDir: n.stateDir,
 		Store: n.through, Postgres: n.control, Guard: n.guarded, Peers: n.peers, Clock: b.clock, Bootstrap: b.bootstrap,
-		Scripts: n.scripts, Log: n.log,
+		Scripts: n.scripts, Log: n.log, RemoveStandbySignalOnExit: n.isInPod,
 		Callbacks: append([]callbacks.Callback{callbacks.With(callbacks.Func(
 			func(_ context.Context, e callbacks.Event) error {
 				n.events <- e

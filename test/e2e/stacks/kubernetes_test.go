@@ -70,7 +70,10 @@ func (c podCluster) deleteObjects(resource string, suffixes ...string) {
 // object holds the fields of Pods and Endpoints that operators read.
 type object struct {
 	Metadata struct{ Labels, Annotations map[string]string }
-	Subsets  []struct{ Addresses []struct{ IP string } }
+	Subsets  []struct {
+		Addresses []struct{ IP string }
+		Ports     []struct{ Name string }
+	}
 }
 
 // get returns the zero value if the object does not exist.

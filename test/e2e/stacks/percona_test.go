@@ -3,11 +3,13 @@ package stacks
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -71,7 +73,8 @@ const (
 const perconaDynamicConfig = `{"ttl": 30, "loop_wait": 2, "postgresql": {"use_slots": false, "use_pg_rewind": true,
   "pg_hba": ["local all \"{{.Superuser}}\" peer", "hostssl replication,postgres \"{{.Replicator}}\" all cert",
     "host all \"{{.Replicator}}\" all reject", "hostssl all all all scram-sha-256"],
-  "parameters": {"unix_socket_directories": "{{.Root}}", "wal_level": "logical", "shared_buffers": "16MB", "fsync": "off",
+  "parameters": {"unix_socket_directories": "{{.Root}},{{.Root}}/new", "wal_level": "logical",
+    "shared_buffers": "16MB", "fsync": "off",
     "ssl": "on", "ssl_cert_file": "{{.TLS}}/server.crt", "ssl_key_file": "{{.TLS}}/server.key",
     "ssl_ca_file": "{{.TLS}}/ca.crt", "archive_mode": "on", "archive_command": "pgbackrest --stanza=db archive-push \"%%p\"",
     "restore_command": "pgbackrest --stanza=db archive-get %%f \"%%p\"", %s} } }`
@@ -83,6 +86,47 @@ const perconaCopyCertificates = "install -D -m 600 -t {{.Home}}/replication {{.T
 type percona struct{ podCluster }
 
 func TestPercona(t *testing.T) {
+	p := newPercona(t)
+	p.runLifecycle(p)
+}
+
+// TestPerconaMajorUpgrade shuts the cluster down without a pause, upgrades the primary's volume as the operator's Job does,
+// and starts the Pods with new data directories and without the Endpoints. There is no backup, so replicas use pg_basebackup.
+func TestPerconaMajorUpgrade(t *testing.T) {
+	p := newPercona(t)
+	primary, replica := p.Nodes[0], p.Nodes[1]
+	signal := func(d *rig.Node) string { return filepath.Join(d.DataDir, "standby.signal") }
+	p.deploy(primary)
+	p.sql(primary, "CREATE TABLE kept AS SELECT 1 AS n")
+	p.addMember(replica)
+	p.configure(primary)
+	p.awaitValue(primary, "SHOW work_mem", "7MB")
+
+	p.deletePods(replica)
+	p.deletePods(primary)
+	require.FileExists(t, signal(replica))
+	require.NoFileExists(t, signal(primary))
+
+	newBin := postgrestest.BinDir(t, "17")
+	p.shell(primary, `set -e
+`+newBin+`/initdb --no-sync -k -E UTF8 -D ${PGDATA}17 --waldir=${PGDATA}17_wal
+`+newBin+`/pg_upgrade --no-sync --link -b {{.PGBin}} -d $PGDATA -D ${PGDATA}17 --socketdir={{.Root}}
+cp $PGDATA/patroni.dynamic.json ${PGDATA}17`)
+	p.deleteObjects("endpoints", "", "-config", "-failover", "-sync", "-sessions")
+	for _, d := range []*rig.Node{primary, replica} {
+		d.DataDir += "17"
+		p.env[d] = append(p.env[d], "PGDATA="+d.DataDir, "PATRONI_POSTGRESQL_DATA_DIR="+d.DataDir,
+			"PATRONI_POSTGRESQL_CONFIG_DIR="+d.DataDir, "PATRONI_POSTGRESQL_BIN_DIR="+newBin)
+	}
+	p.startPod(primary, "")
+	p.awaitPrimary(primary)
+	p.awaitValue(primary, "SHOW work_mem", "7MB")
+	require.FileExists(t, signal(primary))
+	p.addMember(replica)
+	p.awaitValue(replica, "SELECT current_setting('server_version_num')::int / 10000 + n FROM kept", "18")
+}
+
+func newPercona(t *testing.T) percona {
 	c := newPodCluster(t, "hippo-ha", map[string]string{
 		"postgres-operator.crunchydata.com/cluster": "hippo", "postgres-operator.crunchydata.com/patroni": "hippo-ha"})
 	c.scheme = "https"
@@ -99,12 +143,13 @@ PATRONI_POSTGRESQL_DATA_DIR={{.DataDir}}
 PATRONI_RESTAPI_CONNECT_ADDRESS=127.0.0.1:{{.APIPort}}
 PATRONI_RESTAPI_LISTEN=*:{{.APIPort}}
 PATRONICTL_CONFIG_FILE={{.Config}}
+KUBERNETES_SERVICE_PORT=443
 PGDATA={{.DataDir}}
 PGHOST={{.Root}}
 PGPORT={{.PGPort}}`), "\n")...)
 		c.env[d] = append(c.env[d], "PATRONI_KUBERNETES_PORTS=- name: postgres\n  port: 5432\n  protocol: TCP\n")
 	}
-	c.runLifecycle(percona{c})
+	return percona{c}
 }
 
 func (p percona) writeConfig(d *rig.Node, bootstrap string) {
@@ -141,6 +186,7 @@ func (p percona) awaitPrimary(d *rig.Node) {
 	p.awaitLabel(d, perconaRoleLabel, "primary")
 	p.awaitStatusAnnotation(d, `"role":"primary"`)
 	p.awaitService(d)
+	require.Equal(p.T, []struct{ Name string }{{"postgres"}}, p.get("endpoints/" + p.Scope).Subsets[0].Ports)
 	p.awaitOK(d, "/primary")
 }
 
