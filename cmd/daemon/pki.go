@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,6 +69,33 @@ func (d *daemon) certificateNameSetter() func(context.Context, []string) error {
 		}
 		return err
 	}
+}
+
+// fillPKIDir gives a member with pki.source_dir what pgregent join gives others. A Pod gets a new address at every start.
+func (d *daemon) fillPKIDir() error {
+	c := d.config
+	if c.PKI.SourceDir == "" {
+		return nil
+	}
+	dir, id := pki.Dir(c.PKI.Dir), pki.Identity{Name: c.Name, Hosts: slices.Clone(c.PKI.Hosts)}
+	for _, address := range []string{c.RestAPI.ConnectAddress, c.PostgreSQL.Connect} {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			id.Hosts = append(id.Hosts, host)
+		}
+	}
+	if former, err := dir.Identity(); err == nil { // PostgreSQL may have outlived the previous agent, and has clients.
+		id.ClientNames = former.ClientNames
+	}
+	secrets, err := pki.Dir(c.PKI.SourceDir).LoadSecrets()
+	if err != nil {
+		return fmt.Errorf("pki.source_dir: %w", err)
+	}
+	ca, err := secrets.Authority()
+	if err != nil {
+		return fmt.Errorf("pki.source_dir: %w", err)
+	}
+	return errors.Join(dir.SaveSecrets(secrets), dir.ReissueCertificate(ca, id, c.PKI.CertificateLifetime),
+		dir.BindToMachine(c.Name, c.PostgreSQL.DataDir))
 }
 
 // refuseIfCopiedFromOtherMachine refuses to run a copy of a member. It must precede the start of etcd, PostgreSQL and

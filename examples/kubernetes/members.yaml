@@ -15,11 +15,10 @@ spec:
       terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector: {matchLabels: {cluster-name: demo}}
+          # Two members on one node would be lost together, with the commits that only they have.
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - topologyKey: kubernetes.io/hostname
+            labelSelector: {matchLabels: {cluster-name: demo}}
       securityContext:
         runAsNonRoot: true
         fsGroup: 999
@@ -35,24 +34,21 @@ spec:
         - {name: PATRONI_KUBERNETES_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
         - {name: PATRONI_POSTGRESQL_CONNECT_ADDRESS, value: '$(POD_IP):5432'}
         - {name: PATRONI_RESTAPI_CONNECT_ADDRESS, value: '$(POD_IP):8008'}
-        - {name: PATRONI_SUPERUSER_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: superuser}}}
-        - {name: PATRONI_REPLICATION_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: replication}}}
-        - {name: PATRONI_RESTAPI_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: restapi}}}
         ports: [{name: postgresql, containerPort: 5432}, {name: rest, containerPort: 8008}]
         # Let a starting member wait up to an hour for an unreachable API server.
         startupProbe:
-          httpGet: {path: /liveness, port: rest}
+          httpGet: {path: /liveness, port: rest, scheme: HTTPS}
           periodSeconds: 2
           failureThreshold: 1800
         # Checks only that the HA loop runs, so a primary is not killed for losing the DCS or its replicas.
         livenessProbe:
-          httpGet: {path: /liveness, port: rest}
+          httpGet: {path: /liveness, port: rest, scheme: HTTPS}
           failureThreshold: 6
         readinessProbe:
-          httpGet: {path: /readiness, port: rest}
+          httpGet: {path: /readiness, port: rest, scheme: HTTPS}
           periodSeconds: 5
         # No CPU limit, because a throttled agent can miss its lease deadline.
-        resources: {requests: {cpu: 250m, memory: 512Mi}}
+        resources: {requests: {cpu: 250m}, limits: {memory: 1Gi}}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
@@ -60,10 +56,14 @@ spec:
         volumeMounts:
         - {name: data, mountPath: /data}
         - {name: settings, mountPath: /etc/pgregent}
+        - {name: secret, mountPath: /secret}
+        - {name: pki, mountPath: /pki}
         - {name: sockets, mountPath: /var/run/postgresql}
         - {name: shared, mountPath: /dev/shm}
       volumes:
       - {name: settings, configMap: {name: demo-settings}}
+      - {name: secret, secret: {secretName: demo, defaultMode: 0400}}
+      - {name: pki, emptyDir: {medium: Memory}} # keeps the CA's key out of the snapshots of volumes
       - {name: sockets, emptyDir: {medium: Memory}}
       - {name: shared, emptyDir: {medium: Memory}} # the default of 64 MB is too small for parallel queries
   volumeClaimTemplates:

@@ -98,9 +98,10 @@ func backupEndpoints() []Endpoint {
 		Result:      api.BackupSource{},
 		Codes:       StatusCodeDescriptions{200: "How to reach the files.", 412: "The member cannot serve them."},
 	}, {
-		Method: "POST", Path: api.BackupToolPath, ID: "describeBackupTool", Role: RoleAdmin, Extension: true, MemberToMember: true,
+		Method: "POST", Path: api.BackupToolPath, ID: "describeBackupTool", Role: RoleOperator, Extension: true,
+		MemberToMember: true, isPeerTraffic: true,
 		serve:       withBackups(describeBackupTool),
-		Description: "Used by the leader to choose a backup format that all members can restore.",
+		Description: "Used by the leader to find out whether the member can read the repository, and which backups it can restore.",
 		Result:      api.BackupTool{},
 		Codes:       StatusCodeDescriptions{200: "What the member's tool supports.", 412: notEnabled, 503: "The tool cannot be run."},
 	}, {

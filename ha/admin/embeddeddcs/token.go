@@ -66,9 +66,9 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 	defer cancel()
 	var created join.Token
 	if o.Proxy {
-		created, err = join.CreateProxyToken(ctx, c.store, ca.Certificate(), m.file.APIAddress, o.TTL)
+		created, err = join.CreateProxyToken(ctx, c.store, ca.Certificate(), m.file.TokenAddress(), o.TTL)
 	} else {
-		created, err = join.CreateToken(ctx, c.store, ca, m.file.APIAddress, cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
+		created, err = join.CreateToken(ctx, c.store, ca, m.file.TokenAddress(), cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
 	}
 	if err != nil {
 		return "", "", withErrorClass(ops.ClassifyWriteError(err), err)

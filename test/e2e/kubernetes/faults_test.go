@@ -1,0 +1,124 @@
+//go:build linux
+
+package kubernetes
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"time"
+)
+
+// fault happens to the leader of a healthy cluster, and ends by itself.
+type fault struct {
+	cluster
+	pod
+	client *writer // writes through the Service
+}
+
+// awaitSuccessor waits until the Service leads to another primary than the one before the fault.
+func (f fault) awaitSuccessor() {
+	f.Helper()
+	before := f.client.history()[0].timeline
+	f.awaitCommit(f.client, "a new primary commits", func(c commit) bool { return c.timeline > before })
+}
+
+var faults = []struct {
+	name   string
+	inject func(f fault)
+}{
+	{"deletion", func(f fault) {
+		f.kubectl("delete", "pod", f.name)
+		f.awaitSuccessor()
+	}},
+	{"forced deletion", func(f fault) {
+		f.kubectl("delete", "pod", f.name, "--force")
+		f.awaitSuccessor()
+	}},
+	{"forced deletion without a kubelet", func(f fault) {
+		f.lab("stop", f.node, "kubelet")
+		defer f.lab("start", f.node, "kubelet")
+		f.kubectl("delete", "pod", f.name, "--force")
+		f.awaitSuccessor()
+	}},
+	{"eviction", func(f fault) {
+		defer f.kubectl("uncordon", f.node)
+		f.kubectl("drain", f.node, "--delete-emptydir-data")
+		f.awaitSuccessor()
+	}},
+	{"rollout", func(f fault) {
+		f.kubectl("rollout", "restart", "statefulset/demo")
+		f.kubectl("rollout", "status", "statefulset/demo")
+	}},
+	{"killed container", func(f fault) {
+		f.lab("on", f.node, "ctr", "-n", "k8s.io", "tasks", "kill", "--all", "--signal", "KILL", f.containerID)
+		f.kubectl("wait", "--for=jsonpath={.status.containerStatuses[0].lastState.terminated.containerID}=containerd://"+f.containerID,
+			"pod/"+f.name)
+	}},
+	{"crashed node", func(f fault) {
+		f.lab("crash", f.node)
+		defer f.lab("boot", f.node)
+		f.awaitSuccessor()
+	}},
+	{"partitioned node", func(f fault) {
+		f.lab("link", f.node, "down")
+		defer f.lab("link", f.node, "up")
+		f.awaitSuccessor()
+	}},
+	{"stopped API server", func(f fault) {
+		const ttl = 8 * time.Second
+		f.lab("stop", "cp", "apiserver")
+		defer f.lab("start", "cp", "apiserver")
+		expired := time.Now().Add(2 * ttl)
+		f.awaitCommit(f.client, "the primary commits long after its last renewal", func(c commit) bool { return c.began.After(expired) })
+	}},
+	{"lost volume", func(f fault) {
+		f.lab("volumes", "1", "ReadWriteOncePod")
+		f.lab("crash", f.node)
+		defer f.lab("boot", f.node)
+		f.kubectl("delete", "pvc", "data-"+f.name, "--wait=false")
+		f.kubectl("delete", "pod", f.name, "--force")
+		f.awaitSuccessor()
+	}},
+	{"scaling", func(f fault) {
+		defer f.kubectl("scale", "statefulset/demo", "--replicas=3")
+		f.kubectl("scale", "statefulset/demo", "--replicas=1")
+		f.kubectl("wait", "--for=delete", "--timeout=2m", "pod/demo-1", "pod/demo-2")
+		alone := time.Now()
+		f.awaitCommit(f.client, "the last member commits", func(c commit) bool { return c.began.After(alone) })
+	}},
+}
+
+// TestFaults checks that no fault loses an acknowledged commit or lets two servers acknowledge commits. One client writes through
+// the Service. Another stays on the node of the former leader, and writes to that directly. PROVE=full repeats each fault five times.
+func TestFaults(t *testing.T) {
+	shared := newCluster(t)
+	shared.createApplication()
+	service := shared.kubectl("get", "service", "demo", "-o", "jsonpath={.spec.clusterIP}")
+	rounds := 1
+	if os.Getenv("PROVE") == "full" {
+		rounds = 5
+	}
+	for _, kind := range slices.Repeat(faults, rounds) {
+		passed := t.Run(kind.name, func(t *testing.T) {
+			c := cluster{t, shared.namespace}
+			leader := c.leader()
+			client, local := c.startWriter("cp", service), c.startWriter(leader.node, leader.ip)
+			c.awaitCommit(client, "the client commits", func(commit) bool { return true })
+			c.awaitCommit(local, "the local client commits", func(commit) bool { return true })
+
+			kind.inject(fault{c, leader, client})
+			c.awaitHealthy()
+			healthyAt := time.Now()
+			c.awaitCommit(client, "the client commits again", func(c commit) bool { return c.began.After(healthyAt) })
+			client.stop()
+			local.stop()
+
+			c.requireSafety(slices.Concat(client.history(), local.history()))
+			t.Logf("%d commits; the longest outage was %v", len(client.history()), longestOutage(client.history()).Round(10*time.Millisecond))
+		})
+		if !passed {
+			return // The next fault would begin with the consequences of this one.
+		}
+	}
+}
