@@ -39,7 +39,11 @@ func newCluster(t *testing.T) cluster {
 	}
 	c := cluster{t, "test-" + strings.ToLower(rand.Text()[:6])}
 	c.kubectl("create", "namespace", c.namespace)
-	t.Cleanup(func() { _, _ = c.tryKubectl("delete", "namespace", c.namespace) })
+	t.Cleanup(func() {
+		// Members that have lost their service account would take a minute to shut down.
+		_, _ = c.tryKubectl("delete", "statefulsets,pods", "--all", "--force")
+		_, _ = c.tryKubectl("delete", "namespace", c.namespace, "--wait=false")
+	})
 	c.kubectl("label", "namespace", c.namespace, "pod-security.kubernetes.io/enforce=restricted")
 	c.lab("volumes", "3", "ReadWriteOncePod")
 	c.lab("volumes", "1", "ReadWriteMany")
