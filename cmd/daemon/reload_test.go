@@ -94,6 +94,9 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 		}
 	case s.Path == "pki.certificate_lifetime":
 		v = 3600
+	case s.Path == "pki.hosts" || s.Path == "pki.source_dir":
+		before["pki.dir"], before["pki.source_dir"] = "/pki", "/secret"
+		maps.Copy(after, before)
 	case store == "kubernetes":
 		before["etcd3.host"], after["etcd3.host"] = nil, nil
 		before["kubernetes.scope_label"], after["kubernetes.scope_label"] = "a", "a"

@@ -40,7 +40,7 @@ type LeaseRevoker struct {
 	monitoredLeader   string // the leader being monitored
 	timing            heartbeatTiming
 	hasResponded      bool          // the monitored leader has responded at least once
-	leaderLostEpoch   bool          // the last response of its agent showed no open epoch
+	leaderLostEpoch   bool          // the last response of its agent showed no open epoch and no server
 	slowestResponse   time.Duration // the longest recent response time
 	agentHeartbeat    heartbeatState
 	postgresHeartbeat heartbeatState
@@ -75,8 +75,8 @@ func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.
 // the failover.
 var errLeaderUnreachable = errors.New("its host is unreachable")
 
-// errEpochClosed keeps the response of an agent without an open epoch from counting, so that only its PostgreSQL does. That is
-// the state of a container that was killed and restarted within a second. Its agent has to wait for the lease to expire.
+// errEpochClosed keeps the response of an agent from counting if it has neither an open epoch nor a running server. That is the
+// state of a container that was killed and restarted within a second. Its agent could lead again only after the ttl.
 var errEpochClosed = errors.New("its agent does not hold the lease")
 
 // heartbeatState tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered
@@ -111,7 +111,8 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 		if now-r.agentHeartbeat.lastSentAt >= r.timing.interval() {
 			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
 				status, err := r.peers.Status(ctx, leader.APIURL)
-				if r.leaderLostEpoch = err == nil && status.Pgregent != nil && status.Pgregent.LeaseLeft == 0; r.leaderLostEpoch {
+				holdsNoLease := err == nil && status.Pgregent != nil && status.Pgregent.LeaseLeft == 0
+				if r.leaderLostEpoch = holdsNoLease && !status.HasPosition; r.leaderLostEpoch {
 					return errEpochClosed
 				}
 				return err
