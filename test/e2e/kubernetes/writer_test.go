@@ -39,17 +39,22 @@ type writer struct {
 	commits []commit
 }
 
-// createApplication creates the role and the table of the writers.
-func (c cluster) createApplication() {
-	c.sql("CREATE ROLE app LOGIN PASSWORD 'test'; CREATE TABLE commits (id text PRIMARY KEY); ALTER TABLE commits OWNER TO app")
-}
+// application creates the role and the table of the writers.
+const application = "CREATE ROLE app LOGIN PASSWORD 'test'; CREATE TABLE commits (id text PRIMARY KEY); ALTER TABLE commits OWNER TO app"
+
+func (c cluster) createApplication() { c.sql(application) }
 
 // startWriter starts a writer on a host of the lab. It verifies that the server at ip has a certificate for the Service.
 func (c cluster) startWriter(host, ip string) *writer {
+	return c.startWriterFor("demo", "demo", host, ip)
+}
+
+// startWriterFor is like startWriter, for another Service and another Secret with the CA's certificate.
+func (c cluster) startWriterFor(service, secret, host, ip string) *writer {
 	config, err := pgx.ParseConfig("user=app password=test dbname=postgres sslmode=require host=" + ip)
 	require.NoError(c, err)
-	config.TLSConfig = &tls.Config{ServerName: "demo", RootCAs: x509.NewCertPool()}
-	ca := c.kubectl("get", "secret", "demo", "-o", `go-template={{index .data "ca.crt" | base64decode}}`)
+	config.TLSConfig = &tls.Config{ServerName: service, RootCAs: x509.NewCertPool()}
+	ca := c.kubectl("get", "secret", secret, "-o", `go-template={{index .data "ca.crt" | base64decode}}`)
 	require.True(c, config.TLSConfig.RootCAs.AppendCertsFromPEM([]byte(ca)))
 	config.DialFunc = func(ctx context.Context, _, address string) (net.Conn, error) { return dialFrom(ctx, host, address) }
 
@@ -135,8 +140,14 @@ func longestOutage(commits []commit) (longest time.Duration) {
 // requireSafety checks that the primary has all commits, and that none began after a later timeline had acknowledged one.
 func (c cluster) requireSafety(commits []commit) {
 	c.Helper()
+	c.requireSafetyOf(c.sql("TABLE commits"), commits)
+}
+
+// requireSafetyOf is like requireSafety, given the primary's rows.
+func (c cluster) requireSafetyOf(rows string, commits []commit) {
+	c.Helper()
 	present := map[string]bool{}
-	for id := range strings.FieldsSeq(c.sql("TABLE commits")) {
+	for id := range strings.FieldsSeq(rows) {
 		present[id] = true
 	}
 	firstEnded := map[string]time.Time{}
