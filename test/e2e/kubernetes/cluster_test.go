@@ -102,14 +102,14 @@ func (c cluster) sql(statement string) string {
 // await repeats try until it succeeds. After a failure, it shows the members' logs.
 func (c cluster) await(what string, try func() error) {
 	c.Helper()
-	deadline := time.Now().Add(3 * time.Minute)
+	deadline, poll := time.Now().Add(3*time.Minute), time.Tick(time.Second)
 	for err := try(); err != nil; err = try() {
 		if time.Now().After(deadline) {
 			pods, _ := c.tryKubectl("get", "pods", "-o", "wide")
 			logs, _ := c.tryKubectl("logs", "--prefix", "--tail=60", "-l", "cluster-name=demo")
 			c.Fatalf("timed out until %s: %v\n%s\n%s", what, err, pods, logs)
 		}
-		time.Sleep(time.Second)
+		<-poll
 	}
 }
 

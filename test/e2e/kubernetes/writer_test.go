@@ -62,9 +62,8 @@ func (c cluster) startWriterFor(service, secret, host, ip string) *writer {
 	var running sync.WaitGroup
 	w := &writer{stop: func() { cancel(); running.Wait() }}
 	running.Go(func() {
-		for ctx.Err() == nil {
+		for reconnect := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-reconnect {
 			w.writeUntilError(ctx, config)
-			time.Sleep(50 * time.Millisecond)
 		}
 	})
 	return w
