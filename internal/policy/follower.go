@@ -237,6 +237,10 @@ func requestLeaderTimeline(v View, d Decision, leader, why string) Decision {
 	switch {
 	case leaderStillPromoting(v, leader):
 		why, d.Wake = "waiting for "+leader+" to be promoted", time.Second
+		// On Kubernetes, the member key is written just after the renewal that wakes this node.
+		if hasRenewed := v.Lease.VersionAge < v.Lease.EpochAge; hasRenewed {
+			d.Wake = min(d.Wake, max(minRevokeInterval, v.Lease.VersionAge))
+		}
 	case leaderRecovering(v, leader):
 		why, d.Wake = "waiting for the crash recovery of "+leader, v.Cluster.Config.LoopWait+500*time.Millisecond
 	default:

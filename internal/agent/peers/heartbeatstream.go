@@ -41,7 +41,7 @@ func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader clus
 		r.closeHeartbeatStream()
 	}
 	watcher, ok := r.peers.Client.(HeartbeatWatcher)
-	if !ok || r.stream.cancel != nil || now < r.stream.nextAttemptAt {
+	if !ok || r.leaderLostEpoch || r.stream.cancel != nil || now < r.stream.nextAttemptAt {
 		return
 	}
 	open, cancel := r.host.WithTimeout(ctx, sched.NoTimeout)

@@ -40,6 +40,7 @@ type LeaseRevoker struct {
 	monitoredLeader   string // the leader being monitored
 	timing            heartbeatTiming
 	hasResponded      bool          // the monitored leader has responded at least once
+	leaderLostEpoch   bool          // the last response of its agent showed no open epoch and no server
 	slowestResponse   time.Duration // the longest recent response time
 	agentHeartbeat    heartbeatState
 	postgresHeartbeat heartbeatState
@@ -74,6 +75,10 @@ func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.
 // the failover.
 var errLeaderUnreachable = errors.New("its host is unreachable")
 
+// errEpochClosed keeps the response of an agent from counting if it has neither an open epoch nor a running server. That is the
+// state of a container that was killed and restarted within a second. Its agent could lead again only after the ttl.
+var errEpochClosed = errors.New("its agent does not hold the lease")
+
 // heartbeatState tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered
 // one was sent, and whether the last connection was refused.
 type heartbeatState struct {
@@ -105,7 +110,11 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 		r.reconcileHeartbeatStream(ctx, leader)
 		if now-r.agentHeartbeat.lastSentAt >= r.timing.interval() {
 			r.sendHeartbeat(ctx, leader.Name, &r.agentHeartbeat, func(ctx context.Context) error {
-				_, err := r.peers.Status(ctx, leader.APIURL)
+				status, err := r.peers.Status(ctx, leader.APIURL)
+				holdsNoLease := err == nil && status.Pgregent != nil && status.Pgregent.LeaseLeft == 0
+				if r.leaderLostEpoch = holdsNoLease && !status.HasPosition; r.leaderLostEpoch {
+					return errEpochClosed
+				}
 				return err
 			})
 		}
@@ -141,7 +150,7 @@ func (r *LeaseRevoker) monitoringIsOutdated() bool {
 func (r *LeaseRevoker) startMonitoring(leader string) {
 	r.monitoredLeader = leader
 	r.timing = heartbeatTiming{r.config.LeaderSilenceTolerance}
-	r.hasResponded = false
+	r.hasResponded, r.leaderLostEpoch = false, false
 	r.slowestResponse = min(assumedResponseTime, r.timing.tolerance/2)
 	r.agentHeartbeat = heartbeatState{lastAnsweredSentAt: r.host.Now()}
 	r.postgresHeartbeat = heartbeatState{}

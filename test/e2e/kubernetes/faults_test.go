@@ -52,8 +52,7 @@ var faults = []struct {
 	}},
 	{"killed container", func(f fault) {
 		f.lab("on", f.node, "ctr", "-n", "k8s.io", "tasks", "kill", "--all", "--signal", "KILL", f.containerID)
-		f.kubectl("wait", "--for=jsonpath={.status.containerStatuses[0].lastState.terminated.containerID}=containerd://"+f.containerID,
-			"pod/"+f.name)
+		f.awaitSuccessor() // The restarted agent could lead again only after the ttl.
 	}},
 	{"crashed node", func(f fault) {
 		f.lab("crash", f.node)
