@@ -53,7 +53,7 @@ func TestAdviceOnKubernetes(t *testing.T) {
 // A rule has no effect once the message that it was written for is reworded.
 func TestPodAdviceMatchesMessages(t *testing.T) {
 	var source strings.Builder
-	for _, dir := range []string{"../../../internal", "../../../postgres"} {
+	for _, dir := range []string{"../../../internal", "../../../postgres", "../config"} {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err

@@ -180,7 +180,7 @@ func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error 
 	// left to the voter.
 	epochEstablished := s.recordTTL > 0 && now-s.epochSince > s.MaxTTL
 	// A leader whose Pod was deleted has lost its credentials for good, and grants would keep it the primary forever.
-	// While this member cannot read the DCS, it may be the only primary that the cluster can have.
+	// The refusal needs a recent read, because no other member could replace that leader during an outage of the DCS.
 	knownDeleted := s.holderDeleted && now-s.readAt < s.MaxTTL
 	switch ttl := time.Duration(q.TTL); {
 	case ttl > s.MaxTTL+ttlTolerance:

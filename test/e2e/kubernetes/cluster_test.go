@@ -22,6 +22,10 @@ import (
 
 const root = "../../../"
 
+// forgetColumnOptions prepares a database for the upgrade. PostgreSQL 17.12 gives each new column an option that 18.6 does not know,
+// so that pg_upgrade fails between these two releases.
+const forgetColumnOptions = "UPDATE pg_attribute SET attoptions = NULL WHERE attrelid >= 16384"
+
 // cluster is the example in a namespace of its own.
 type cluster struct {
 	*testing.T

@@ -3,10 +3,15 @@
 package kubernetes
 
 import (
+	"errors"
+	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -17,6 +22,7 @@ const proxyOverrides = `{"spec": {"securityContext": {"runAsNonRoot": true, "sec
 
 func TestGuide(t *testing.T) {
 	shared := newCluster(t)
+	shared.createApplication()
 
 	t.Run("restore a table", func(t *testing.T) {
 		c := cluster{t, shared.namespace}
@@ -36,7 +42,6 @@ func TestGuide(t *testing.T) {
 
 	t.Run("proxy after all addresses have changed", func(t *testing.T) {
 		c := cluster{t, shared.namespace}
-		c.createApplication()
 		token := c.pgregent("token", "create", "--proxy")
 		former := c.leader().ip
 		c.kubectl("delete", "pods", "-l", "cluster-name=demo")
@@ -49,5 +54,48 @@ func TestGuide(t *testing.T) {
 		w := c.startWriter("cp", c.kubectl("get", "pod", "proxy", "-o", "jsonpath={.status.podIP}"))
 		defer w.stop()
 		c.awaitCommit(w, "a client commits through the proxy", func(commit) bool { return true })
+	})
+
+	t.Run("wrong port name", func(t *testing.T) {
+		c := cluster{t, shared.namespace}
+		const rename = `[{"op": "add", "path": "/spec/ports/0/name", "value": %q}]`
+		c.kubectl("patch", "service", "demo", "--type=json", "-p", fmt.Sprintf(rename, "other"))
+		c.await("check reports the Service", func() error {
+			if out, _ := c.tryKubectl("exec", "demo-0", "--", "pgregent", "check"); !strings.Contains(out, "route_broken") {
+				return errors.New(out)
+			}
+			return nil
+		})
+		c.kubectl("patch", "service", "demo", "--type=json", "-p", fmt.Sprintf(rename, ""))
+		c.awaitHealthy()
+	})
+
+	t.Run("major upgrade", func(t *testing.T) {
+		c := cluster{t, shared.namespace}
+		archive := filepath.Join(t.TempDir(), "image.tar")
+		out, err := exec.Command(root+".ci/two-version-image", filepath.Join(os.Getenv("PGREGENT_LAB"), "latest.tar"), archive).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		c.lab("import", archive, "17-18")
+		client := c.startWriter("cp", c.kubectl("get", "service", "demo", "-o", "jsonpath={.spec.clusterIP}"))
+		defer client.stop()
+		c.kubectl("set", "image", "statefulset/demo", "postgres=pgregent:17-18")
+		c.kubectl("rollout", "status", "statefulset/demo")
+		c.awaitHealthy()
+		for database := range strings.FieldsSeq(c.sql("SELECT datname FROM pg_database WHERE datallowconn")) {
+			c.kubectl("exec", c.leader().name, "--", "psql", "-Xc", forgetColumnOptions, database)
+		}
+
+		c.pgregent("upgrade", "--to", "18", "--force")
+		c.kubectl("set", "env", "statefulset/demo", "PATRONI_POSTGRESQL_BIN_DIR=/usr/lib/postgresql/18/bin")
+		c.kubectl("rollout", "status", "statefulset/demo")
+		c.pgregent("upgrade", "--cleanup", "--force")
+		c.awaitHealthy()
+
+		healthyAt := time.Now()
+		c.awaitCommit(client, "the client commits again", func(c commit) bool { return c.began.After(healthyAt) })
+		client.stop()
+		require.Equal(t, "18", c.sql("SELECT current_setting('server_version_num')::int / 10000"))
+		// The timelines begin at 1 again, so they do not order the commits.
+		requirePresent(t, c.sql("TABLE commits"), client.history())
 	})
 }

@@ -21,7 +21,7 @@ const (
 	perconaPrimary   = perconaLabel + "role=primary"
 )
 
-// perconaSpec leaves everything that concerns Patroni at the operator's defaults.
+// perconaSpec leaves everything that concerns Patroni at the operator's defaults. The upgrade needs the section about PgBouncer.
 const perconaSpec = `{"image": "percona:%s-17", "postgresVersion": 17, "imagePullPolicy": "Never", "clusterServiceDNSSuffix": "cluster.local",
 	"initContainer": {"image": "percona:patroni-17"}, "metadata": {"labels": {"cluster-name": "demo"}},
 	"proxy": {"pgBouncer": {"replicas": 0, "image": "unused"}},
@@ -46,6 +46,7 @@ var perconaSteps = []struct {
 	{"rollout", func(p percona) { p.rollOut(p.other); p.rollOut(p.program) }},
 	{"restore", percona.restore},
 	{"certificates", percona.renewCertificates},
+	{"upgrade", percona.upgrade},
 }
 
 // TestPerconaOperator runs Percona's operator with pgregent and, as the control, with Patroni. The user supplies the operator; see
@@ -147,9 +148,9 @@ func (p percona) sql(statement string) string {
 }
 
 // awaitReady waits until both Pods run the image, the operator reports them as ready, and the replica streams.
-func (p percona) awaitReady(program string) {
+func (p percona) awaitReady(program, version string) {
 	p.Helper()
-	image := "percona:" + program + "-17"
+	image := "percona:" + program + "-" + version
 	p.await("the cluster is ready with "+image, func() error {
 		err := p.expect(image+" True "+image+" True", "get", "pods", "-l", perconaInstances, "-o", `jsonpath={range .items[*]}`+
 			`{.metadata.deletionTimestamp}{.spec.containers[0].image} {.status.conditions[?(@.type=="Ready")].status} {end}`)
@@ -199,7 +200,7 @@ func (p percona) create() {
 	p.kubectl("create", "role", "get-pods", "--verb=get", "--resource=pods")
 	p.kubectl("create", "rolebinding", "get-pods", "--role=get-pods", "--serviceaccount="+p.namespace+":demo-pgbackrest")
 	p.submit("PerconaPGCluster", fmt.Sprintf(perconaSpec, p.program, `{"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}`))
-	p.awaitReady(p.program)
+	p.awaitReady(p.program, "17")
 	p.sql(application)
 	p.whileWriting(func() {})
 }
@@ -217,7 +218,7 @@ func (p percona) switchOver() {
 		p.kubectl("annotate", "--overwrite", "pg/demo", perconaLabel+"trigger-switchover=1")
 		p.primary(former)
 		p.awaitOutput("the operator has seen the switchover succeed", "1", "get", "postgrescluster/demo", "-o", "jsonpath={.status.patroni.switchover}")
-		p.awaitReady(p.program)
+		p.awaitReady(p.program, "17")
 	})
 }
 
@@ -237,14 +238,14 @@ func (p percona) failOver() {
 	p.whileWriting(func() {
 		p.kubectl("exec", former, "-c", "database", "--", "rm", "/pgdata/sleep-forever")
 		p.primary(former)
-		p.awaitReady(p.program)
+		p.awaitReady(p.program, "17")
 	})
 }
 
 func (p percona) rollOut(program string) {
 	p.whileWriting(func() {
 		p.kubectl("patch", "pg/demo", "--type=merge", "-p", `{"spec": {"image": "percona:`+program+`-17"}}`)
-		p.awaitReady(program)
+		p.awaitReady(program, "17")
 	})
 }
 
@@ -257,7 +258,7 @@ func (p percona) restore() {
 	p.awaitOutput("the WAL is archived", "t", psqlIn(p.primary(""), "SELECT last_archived_wal >= '"+segment+"' FROM pg_stat_archiver")...)
 	p.submit("PerconaPGRestore", `{"pgCluster": "demo", "repoName": "repo1", "options": ["--type=name", "--target=intact"]}`)
 	p.awaitOutput("the restore has succeeded", "Succeeded", "get", "pg-restore/demo", "-o", "jsonpath={.status.state}")
-	p.awaitReady(p.program)
+	p.awaitReady(p.program, "17")
 	require.Equal(p, rows, p.sql("SELECT count(*) FROM commits"))
 	p.whileWriting(func() {})
 }
@@ -285,4 +286,17 @@ func (p percona) renewCertificates() {
 		p.awaitOutput(name+" has the new replication certificate", replication, "exec", name, "-c", "database", "--", "cat", "/tmp/replication/tls.crt")
 	}
 	p.whileWriting(func() { p.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_replication") })
+}
+
+func (p percona) upgrade() {
+	rows := p.sql("SELECT count(*) FROM commits")
+	for database := range strings.FieldsSeq(p.sql("SELECT datname FROM pg_database WHERE datallowconn")) {
+		p.kubectl(append(psqlIn(p.primary(""), forgetColumnOptions), database)...)
+	}
+	p.submit("PerconaPGUpgrade", `{"postgresClusterName": "demo", "fromPostgresVersion": 17, "toPostgresVersion": 18, "image": "percona:patroni-18",
+		"toPostgresImage": "percona:`+p.program+`-18", "toPgBackRestImage": "percona:patroni-18", "toPgBouncerImage": "unused"}`)
+	p.awaitOutput("the upgrade has succeeded", "True", "get", "perconapgupgrade/demo", "-o", `jsonpath={.status.conditions[?(@.type=="Succeeded")].status}`)
+	p.awaitReady(p.program, "18")
+	require.Equal(p, "18|"+rows, p.sql("SELECT current_setting('server_version_num')::int / 10000, count(*) FROM commits"))
+	p.whileWriting(func() {})
 }

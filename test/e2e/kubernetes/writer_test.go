@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -145,10 +146,7 @@ func (c cluster) requireSafety(commits []commit) {
 // requireSafetyOf is like requireSafety, given the primary's rows.
 func (c cluster) requireSafetyOf(rows string, commits []commit) {
 	c.Helper()
-	present := map[string]bool{}
-	for id := range strings.FieldsSeq(rows) {
-		present[id] = true
-	}
+	requirePresent(c.T, rows, commits)
 	firstEnded := map[string]time.Time{}
 	for _, one := range commits {
 		if first, ok := firstEnded[one.timeline]; !ok || one.ended.Before(first) {
@@ -156,9 +154,19 @@ func (c cluster) requireSafetyOf(rows string, commits []commit) {
 		}
 	}
 	for _, one := range commits {
-		require.True(c, present[one.id], "lost the commit %+v", one)
 		for timeline, first := range firstEnded {
 			require.False(c, timeline > one.timeline && first.Before(one.began), "%+v began after a commit on timeline %s", one, timeline)
 		}
+	}
+}
+
+func requirePresent(t *testing.T, rows string, commits []commit) {
+	t.Helper()
+	present := map[string]bool{}
+	for id := range strings.FieldsSeq(rows) {
+		present[id] = true
+	}
+	for _, one := range commits {
+		require.True(t, present[one.id], "lost the commit %+v", one)
 	}
 }
