@@ -56,6 +56,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, o
 	if os.Getpid() == 1 {
 		return runAsContainerInit(errOut)
 	}
+	osproc.RestoreName()
 	c, warnings, err := config.Load(path, environ, o.extensionSections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)

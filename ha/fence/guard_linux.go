@@ -36,6 +36,7 @@ func Main() {
 		return
 	}
 	err := lockMainThread()
+	osproc.RestoreName()
 	_ = os.Unsetenv(guardEnv)
 	if err == nil {
 		err = runGuard(dir)

@@ -5,6 +5,8 @@ package osproc
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"runtime"
 	"time"
 )
@@ -24,3 +26,7 @@ type Attr struct {
 
 // DefaultTimerSlack is the kernel's default for SetTimerSlack.
 const DefaultTimerSlack = 50 * time.Microsecond
+
+// RestoreName names this process after its first argument. Linux names it after the executed path, so a process that was started as
+// /proc/self/exe would be "exe" to ps and pgrep. It does nothing on other systems.
+func RestoreName() { _ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0) }

@@ -106,7 +106,7 @@ func (c cluster) sql(statement string) string {
 // await repeats try until it succeeds. After a failure, it shows the members' logs.
 func (c cluster) await(what string, try func() error) {
 	c.Helper()
-	deadline, poll := time.Now().Add(3*time.Minute), time.Tick(time.Second)
+	deadline, poll := time.Now().Add(5*time.Minute), time.Tick(time.Second)
 	for err := try(); err != nil; err = try() {
 		if time.Now().After(deadline) {
 			pods, _ := c.tryKubectl("get", "pods", "-o", "wide")

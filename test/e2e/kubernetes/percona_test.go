@@ -163,7 +163,7 @@ func (p percona) awaitReady(program, version string) {
 		return err
 	})
 	for _, name := range p.pods(perconaInstances, ".metadata.name") {
-		guards, _ := p.tryKubectl("exec", name, "-c", "database", "--", "pgrep", "-c", "pgregent-guard")
+		guards, _ := p.tryKubectl("exec", name, "-c", "database", "--", "pgrep", "-cf", "pgregent-guard")
 		require.Equal(p, program == "pgregent", guards != "0", "%s must run %s; it has %q guards", name, program, guards)
 	}
 }
