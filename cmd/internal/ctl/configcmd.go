@@ -295,7 +295,7 @@ func (a *app) runEditor(ctx context.Context, target configTarget, name string,
 		}
 	}
 	if program == "" {
-		return "", nil, errors.New("EDITOR environment variable is not set. editor or vi are not available")
+		return "", nil, errors.New("no editor was found: set EDITOR, or use --set, --pg or --apply")
 	}
 	pattern := strings.ReplaceAll(name, "/", "_") + "-config-*.yaml"
 	f, err := os.CreateTemp("", pattern)

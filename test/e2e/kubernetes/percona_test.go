@@ -16,6 +16,7 @@ import (
 )
 
 const (
+	perconaCluster   = "perconapgcluster/demo"
 	perconaLabel     = "postgres-operator.crunchydata.com/"
 	perconaInstances = perconaLabel + "data=postgres," + perconaLabel + "instance"
 	perconaPrimary   = perconaLabel + "role=primary"
@@ -69,7 +70,7 @@ func TestPerconaOperator(t *testing.T) {
 			c.startOperator(operator, run.host)
 			t.Cleanup(func() {
 				// The operator must still run, to remove its finalizers.
-				_, _ = c.tryKubectl("delete", "pg-backup,pg-restore,pg", "--all", "--timeout=1m")
+				_, _ = c.tryKubectl("delete", "pg-backup,pg-restore,perconapgcluster", "--all", "--timeout=1m")
 				_, _ = c.tryKubectl("delete", "namespace", c.namespace, "--timeout=1m")
 			})
 			for _, step := range perconaSteps {
@@ -155,7 +156,7 @@ func (p percona) awaitReady(program, version string) {
 		err := p.expect(image+" True "+image+" True", "get", "pods", "-l", perconaInstances, "-o", `jsonpath={range .items[*]}`+
 			`{.metadata.deletionTimestamp}{.spec.containers[0].image} {.status.conditions[?(@.type=="Ready")].status} {end}`)
 		if err == nil {
-			err = p.expect("ready", "get", "pg/demo", "-o", "jsonpath={.status.state}")
+			err = p.expect("ready", "get", perconaCluster, "-o", "jsonpath={.status.state}")
 		}
 		if err == nil {
 			err = p.expect("1", psqlIn(p.primary(""), "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")...)
@@ -214,8 +215,8 @@ func (p percona) backUp() {
 func (p percona) switchOver() {
 	p.whileWriting(func() {
 		former := p.primary("")
-		p.kubectl("patch", "pg/demo", "--type=merge", "-p", `{"spec": {"patroni": {"switchover": {"enabled": true}}}}`)
-		p.kubectl("annotate", "--overwrite", "pg/demo", perconaLabel+"trigger-switchover=1")
+		p.kubectl("patch", perconaCluster, "--type=merge", "-p", `{"spec": {"patroni": {"switchover": {"enabled": true}}}}`)
+		p.kubectl("annotate", "--overwrite", perconaCluster, perconaLabel+"trigger-switchover=1")
 		p.primary(former)
 		p.awaitOutput("the operator has seen the switchover succeed", "1", "get", "postgrescluster/demo", "-o", "jsonpath={.status.patroni.switchover}")
 		p.awaitReady(p.program, "17")
@@ -244,7 +245,7 @@ func (p percona) failOver() {
 
 func (p percona) rollOut(program string) {
 	p.whileWriting(func() {
-		p.kubectl("patch", "pg/demo", "--type=merge", "-p", `{"spec": {"image": "percona:`+program+`-17"}}`)
+		p.kubectl("patch", perconaCluster, "--type=merge", "-p", `{"spec": {"image": "percona:`+program+`-17"}}`)
 		p.awaitReady(program, "17")
 	})
 }
