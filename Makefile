@@ -49,7 +49,7 @@ test-all: ## install missing dependencies and run every test against every serve
 	@.ci/test all $(PARTS)
 
 # The time budget of "make explore" and "make torture", and further arguments such as EXPLORE='-config default' or TORTURE='-pg 18'.
-# See docs/simulation.md and docs/torture.md.
+# See docs/internals/simulation.md and docs/torture.md.
 FOR ?= 20m
 EXPLORE ?=
 TORTURE ?=

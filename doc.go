@@ -37,5 +37,5 @@
 //	postgres/postgrestest  real servers for tests, and the conformance suite for Controllers
 //
 // ARCHITECTURE.md describes the internal packages, the HA cycle and the concurrency model. Comments cite hazards
-// (docs/hazards.md), lease rules and invariants (docs/protocol.md), and Patroni's behavior (docs/patroni.md).
+// (docs/internals/hazards.md), lease rules and invariants (docs/internals/protocol.md), and Patroni's behavior (docs/patroni.md).
 package pgregent

@@ -20,7 +20,7 @@ import (
 // Safety: a running guard kills orphans at once, but under a frozen one they keep serving their clients. The pipe is
 // therefore held only while the kernel timer is set. The timer kills a frozen guard within the fencing bound, which
 // closes the pipe, and the agent then kills the orphans. If the agent has failed too, a statement that is running may
-// still finish, which is the exception for three failures in docs/safety.md. Rule R15 keeps standbys from confirming
+// still finish, which is the exception for three failures in docs/internals/arguments.md. Rule R15 keeps standbys from confirming
 // its commit. That does not help if the commit waits for no standby, if the failover was forced, or if the cluster has
 // a Patroni member. Asynchronous mode has no waiting commits to hide, so the pipe is not held there.
 func (g *guard) reconcileDeathWatchPipe() {

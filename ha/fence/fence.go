@@ -1,7 +1,7 @@
 // Package fence ensures that PostgreSQL runs as a primary only while its lease is valid. It provides the guard, a small
 // process that is the parent of the postmaster, outlives the agent, and holds the epoch and its deadline.
 //
-// The guard does the following on its own, whatever happens to the agent (see docs/safety.md):
+// The guard does the following on its own, whatever happens to the agent (see docs/internals/arguments.md):
 //
 //   - It stops the primary in stages: a fast shutdown up to a second before the deadline, an immediate shutdown at the
 //     deadline, and 200 ms later SIGKILL until no process remains. If there are too many sessions to exit in time, they

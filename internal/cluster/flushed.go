@@ -8,7 +8,7 @@ import (
 
 // FlushedWAL records how far each member is known to have flushed WAL. The primary publishes it in the lease metadata
 // with every renewal, so it survives a rollback of any member's disk. A member whose WAL ends before its recorded
-// position has lost WAL. See "Rolled-back data" in docs/safety.md.
+// position has lost WAL. See "Rolled-back data" in docs/internals/arguments.md.
 //
 // A FlushedWAL is immutable: its methods return modified copies.
 type FlushedWAL struct {

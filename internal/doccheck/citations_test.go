@@ -15,7 +15,7 @@ func TestCitations(t *testing.T) {
 	tr := load(t)
 	defined := map[string]bool{}
 	heading := regexp.MustCompile(`(?m)^#{2,4} ([A-Z]\d+[a-z]?) `)
-	for _, m := range heading.FindAllStringSubmatch(tr.text["docs/hazards.md"]+tr.text["docs/protocol.md"], -1) {
+	for _, m := range heading.FindAllStringSubmatch(tr.text["docs/internals/hazards.md"]+tr.text["docs/internals/protocol.md"], -1) {
 		defined[m[1]] = true
 	}
 
@@ -23,7 +23,7 @@ func TestCitations(t *testing.T) {
 	document := regexp.MustCompile(`[\w./-]*\w\.md\b`)
 	check := func(file, comment string) {
 		for _, cited := range code.FindAllString(comment, -1) {
-			assert.True(t, defined[cited], "%s cites %s, which docs/hazards.md and docs/protocol.md do not define", file, cited)
+			assert.True(t, defined[cited], "%s cites %s, which docs/internals/hazards.md and docs/internals/protocol.md do not define", file, cited)
 		}
 		for _, cited := range document.FindAllString(comment, -1) {
 			assert.True(t, tr.has(cited), "%s cites %s, which does not exist", file, cited)
@@ -46,7 +46,7 @@ func TestCitations(t *testing.T) {
 	}
 }
 
-// TestHazardsNameExistingTests checks the tests and scenarios that docs/hazards.md lists under "Provoked by".
+// TestHazardsNameExistingTests checks the tests and scenarios that docs/internals/hazards.md lists under "Provoked by".
 func TestHazardsNameExistingTests(t *testing.T) {
 	tr := load(t)
 	functions := map[string]bool{}
@@ -57,11 +57,11 @@ func TestHazardsNameExistingTests(t *testing.T) {
 			}
 		}
 	}
-	paragraphs := regexp.MustCompile(`(?s)\*Provoked by\*.*?\n\n`).FindAllString(tr.text["docs/hazards.md"]+"\n\n", -1)
+	paragraphs := regexp.MustCompile(`(?s)\*Provoked by\*.*?\n\n`).FindAllString(tr.text["docs/internals/hazards.md"]+"\n\n", -1)
 	require.NotEmpty(t, paragraphs)
 	for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(strings.Join(paragraphs, ""), -1) {
 		name := m[1]
 		isScenario := strings.Contains(tr.text["test/e2e/onewriter/scenarios_test.go"], `"`+name+`"`)
-		assert.True(t, functions[name] || isScenario || tr.has(name), "docs/hazards.md names %s, which does not exist", name)
+		assert.True(t, functions[name] || isScenario || tr.has(name), "docs/internals/hazards.md names %s, which does not exist", name)
 	}
 }

@@ -47,7 +47,7 @@ func load(t *testing.T) tree {
 	t.Helper()
 	tr, err := readTree()
 	require.NoError(t, err)
-	require.Contains(t, tr.text, "docs/protocol.md")
+	require.Contains(t, tr.text, "docs/internals/protocol.md")
 	return tr
 }
 

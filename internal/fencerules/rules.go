@@ -1,6 +1,6 @@
 // Package fencerules is the state machine of the guard in package fence. It tracks the open epoch and its deadline, the
 // server and its role, the progress of a shutdown, and the proof that an epoch is over. It implements the guard's part
-// of the lease protocol in docs/protocol.md.
+// of the lease protocol in docs/internals/protocol.md.
 //
 // The package performs no I/O. The caller passes requests, observations and the current time to a Machine, which
 // returns an error or a list of effects. The caller must perform the effects immediately and in order, before it

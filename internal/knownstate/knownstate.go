@@ -1,4 +1,4 @@
-// Package knownstate defines the file in which a member keeps its copy of the DCS (rule R16 in docs/protocol.md). The agent
+// Package knownstate defines the file in which a member keeps its copy of the DCS (rule R16 in docs/internals/protocol.md). The agent
 // maintains it, and the recovery of the embedded DCS reads it.
 package knownstate
 

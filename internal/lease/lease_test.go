@@ -371,7 +371,7 @@ func TestResume(t *testing.T) {
 	require.ErrorIs(t, other.take(false), lease.ErrMayNotAcquire)
 }
 
-// The table in docs/protocol.md.
+// The table in docs/internals/protocol.md.
 func TestValidity(t *testing.T) {
 	for ttl, want := range map[int]float64{3: 2.00, 4: 2.82, 8: 6.10, 10: 7.73, 20: 15.91, 30: 24.10} {
 		require.InDelta(t, want, lease.Validity(time.Duration(ttl)*time.Second).Seconds(), 0.006, "ttl %d", ttl)

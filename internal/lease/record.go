@@ -133,7 +133,7 @@ func (r Record) Encode() ([]byte, error) { return recordFormat.Marshal(r) }
 const MaxClockDrift = 0.1
 
 // FenceBound is the time after the deadline within which the guard has sent SIGKILL to all server processes (see
-// docs/safety.md). With 0.5 s, a ttl of 8 s has a Validity of 6.1 s.
+// docs/internals/arguments.md). With 0.5 s, a ttl of 8 s has a Validity of 6.1 s.
 const FenceBound = 500 * time.Millisecond
 
 // Validity returns how long a successful renewal lets the holder serve, counted from just before its first request:

@@ -14,7 +14,7 @@ import (
 )
 
 // DCSMove moves the member on the operator's machine to another DCS while PostgreSQL keeps running. The leader moves
-// first, and takes the cluster's keys along. See "Moving to another DCS" in docs/safety.md.
+// first, and takes the cluster's keys along. See "Moving to another DCS" in docs/internals/arguments.md.
 type DCSMove struct {
 	Operator
 	Machine MovingMachine

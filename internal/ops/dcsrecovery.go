@@ -20,7 +20,7 @@ const EtcdRestartTimeout = time.Minute
 
 // DCSRecovery makes the member on the operator's machine the only voter of an embedded DCS that has lost its majority,
 // and then the leader. It is safe only if the lost machines are off, which it cannot fully verify. See "Losing the majority
-// of the embedded DCS" in docs/safety.md.
+// of the embedded DCS" in docs/internals/arguments.md.
 type DCSRecovery struct {
 	Operator
 	Cluster Cluster

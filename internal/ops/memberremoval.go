@@ -21,7 +21,7 @@ const walSenderExitTimeout = 70 * time.Second
 
 // MemberRemoval removes a decommissioned member. With the embedded DCS, it first takes away the member's vote and its
 // admission, which stops the member. It then asks the leader to drop the member's replication slot. See "Removing a
-// member" in docs/safety.md.
+// member" in docs/internals/arguments.md.
 type MemberRemoval struct {
 	Operator
 	Cluster Cluster

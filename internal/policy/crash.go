@@ -12,7 +12,7 @@ import (
 // Crash recovery replays the WAL from the redo point, and a promotion replays it from the standby's replay position.
 // A failover after a crash of the primary therefore saves the WAL between the two, wherever the WAL ends. The leader
 // releases the lease if that is at least crash_failover_threshold and no commit is lost. "Failover after a crash" in
-// docs/safety.md gives the safety argument.
+// docs/internals/arguments.md gives the safety argument.
 
 // Crash describes a server that ran as the primary of this node's latest epoch, and whose processes have all exited
 // unexpectedly. The zero value means that there is no such server.

@@ -14,7 +14,7 @@
 //     lease record. The lineage is the resulting list of promotions, which identifies the cluster's WAL history.
 //   - The sync key is the DCS key that names the leader and its synchronous standbys.
 //
-// Citations such as "rule R4" and "invariant I16" refer to docs/protocol.md.
+// Citations such as "rule R4" and "invariant I16" refer to docs/internals/protocol.md.
 //
 // Where to start reading:
 //   - What a node does next: Decide, and one file per situation, such as leader.go, noleader.go, follower.go and

@@ -247,7 +247,7 @@ func whyLagging(v View, c Config, at wal.LSN) Cause {
 
 // isExemptFromDefaultMaxLag reports whether a member is exempt from the default of maximum_lag_on_failover, because it is a
 // synchronous standby and still has the WAL that the last primary saw it flush. Otherwise a large transaction would
-// prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/safety.md.
+// prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/internals/arguments.md.
 func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) bool {
 	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && v.Lease.Holder == name
 	if hasRemoteData := name == v.Self.Name && v.Server.RemoteData; wasStandbyLeader && hasRemoteData {

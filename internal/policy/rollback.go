@@ -10,7 +10,7 @@ import (
 
 // A data directory that was rolled back to a disk snapshot looks like one that crashed. Only positions recorded
 // elsewhere show that it has lost WAL. As a primary, it would lose acknowledged commits, and write new WAL at positions
-// where its standbys have the old WAL. "Rolled-back data" in docs/safety.md gives the safety argument.
+// where its standbys have the old WAL. "Rolled-back data" in docs/internals/arguments.md gives the safety argument.
 
 // Rollback is what this node's agent knows about lost WAL, in addition to the lease metadata.
 type Rollback struct {

@@ -226,7 +226,7 @@ func mayHaveNewerBranch(v View, voter Peer, candidate ancestry.Branch) bool {
 // an acknowledged commit that this node lacks. A stopped server proves nothing about when the position was taken,
 // because a stalled agent may report an old one.
 //
-// A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
+// A leader that stops renewing is fenced well before its lease may be acquired (see docs/internals/arguments.md). The factor 23/25
 // of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
 func peerWALEndIsFinal(v View, p Peer) bool {
 	unchangedFor := v.Lease.VersionAge

@@ -7,5 +7,5 @@
 // A schedule does not avoid a hazard because the code cannot handle it: such a failure is recorded as a KnownFailure.
 //
 // The package has no rules or model of its own. It samples schedules, and does not replace an exhaustive check of the
-// lease protocol. docs/simulation.md explains how to run it and what to do about a failure.
+// lease protocol. docs/internals/simulation.md explains how to run it and what to do about a failure.
 package sim

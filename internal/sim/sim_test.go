@@ -104,7 +104,7 @@ func TestDefaultGetsMostSeeds(t *testing.T) {
 
 // TestExemptionsAreListed checks that the documentation gives the reason for exactly the exemptions that exist.
 func TestExemptionsAreListed(t *testing.T) {
-	text, err := os.ReadFile(root + "/docs/simulation.md")
+	text, err := os.ReadFile(root + "/docs/internals/simulation.md")
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(text), "\n## Exemptions\n")
 	section, _, _ = strings.Cut(section, "\n## ")

@@ -1,5 +1,5 @@
 /*
- * Definitions that all models share. docs/model.md explains how to read and run them.
+ * Definitions that all models share. docs/internals/model.md explains how to read and run them.
  *
  * Each process is a loop of steps of the form "d_step { condition -> action }". A step is indivisible, and Spin tries
  * every order of the steps whose conditions hold. No step is ever forced to happen, so frozen agents, partitions and

@@ -1,4 +1,4 @@
-// Package model_test checks the models of the protocol with the Spin model checker. See docs/model.md.
+// Package model_test checks the models of the protocol with the Spin model checker. See docs/internals/model.md.
 package model_test
 
 import (

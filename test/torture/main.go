@@ -25,7 +25,7 @@ import (
 )
 
 // staleBound is for how long a former leader may serve reads with the default ttl: the validity of a renewal, and the time that
-// fencing may take (docs/safety.md).
+// fencing may take (docs/internals/arguments.md).
 const staleBound = 6100*time.Millisecond + 500*time.Millisecond
 
 type options struct {

@@ -41,7 +41,7 @@ type CAStepOptions struct {
 }
 
 // caStep implements a CAStep. Progress is not recorded anywhere: a TLS handshake shows it. See
-// docs/decisions/2026-12-26-cluster-ca.md.
+// docs/internals/decisions/2026-12-26-cluster-ca.md.
 type caStep struct {
 	name   CAStep
 	effect string // completes "make the member"

@@ -7,7 +7,7 @@ import (
 )
 
 // A member can be restarted under another scope. Its saved state then describes the DCS keys of its former cluster.
-// docs/safety.md explains what happens to each saved file, and why.
+// docs/internals/arguments.md explains what happens to each saved file, and why.
 
 // isFromAnotherScope reports whether the known state was read under a scope other than this member's.
 func (t *KnownStateTracker) isFromAnotherScope() bool {

@@ -238,7 +238,7 @@ func (g *Guard) UnresponsiveRemedy() string {
 }
 
 // DegradedRemedy is the remedy for problem.FenceDegraded.
-const DegradedRemedy = "provide the missing prerequisite (see docs/safety.md) and restart the agent and PostgreSQL"
+const DegradedRemedy = "provide the missing prerequisite (see docs/internals/arguments.md) and restart the agent and PostgreSQL"
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
 func (g *Guard) logFenceMechanisms(st fence.State) {

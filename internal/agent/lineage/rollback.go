@@ -27,7 +27,7 @@ import (
 )
 
 // RollbackDetector detects and remembers that this member or its primary has lost WAL. "Rolled-back data" in
-// docs/safety.md gives the safety argument.
+// docs/internals/arguments.md gives the safety argument.
 type RollbackDetector struct {
 	self     component.Identity
 	host     sched.Host

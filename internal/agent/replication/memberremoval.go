@@ -17,7 +17,7 @@ import (
 //  3. It deletes the request.
 //
 // Each step follows from the DCS content, so a new leader continues where the previous one stopped. "Removing a member"
-// in docs/safety.md says why this is safe.
+// in docs/internals/arguments.md says why this is safe.
 
 // memberRemovalRequest returns the pending request to remove a member, and the name of that member's slot.
 func (s *Slots) memberRemovalRequest() (request cluster.MemberRemoval, slot string, ok bool) {

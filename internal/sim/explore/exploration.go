@@ -185,7 +185,7 @@ func (e *exploration) summarize() error {
 	fmt.Fprint(e.log, b.String())
 	err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "summary.txt"), []byte(b.String()), 0o644))
 	if newGroups > 0 {
-		err = errors.Join(err, fmt.Errorf("%d groups of failures are not known; fix them or record them, see docs/simulation.md",
+		err = errors.Join(err, fmt.Errorf("%d groups of failures are not known; fix them or record them, see docs/internals/simulation.md",
 			newGroups))
 	}
 	return err

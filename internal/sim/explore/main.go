@@ -1,5 +1,5 @@
 // Explore runs new seeds of the simulation for a given time, and groups the failures by cause. "make explore" runs it
-// from the root of the repository. docs/simulation.md describes its output.
+// from the root of the repository. docs/internals/simulation.md describes its output.
 //
 // Usage:
 //

@@ -13,7 +13,7 @@ import (
 
 // Violation is a violation of an invariant.
 type Violation struct {
-	ID string // the invariant's name in docs/protocol.md, such as I1 or G2
+	ID string // the invariant's name in docs/internals/protocol.md, such as I1 or G2
 	At time.Duration
 	// What describes the violation.
 	What string

@@ -25,7 +25,7 @@
 // The DCS is external and always available, unless the cluster has the embedded DCS. That one needs a raft leader, and
 // therefore a majority of the machines. During a move there is a second DCS.
 //
-// The invariants of docs/protocol.md are checked after every event. Each situation in which one does not apply is an
+// The invariants of docs/internals/protocol.md are checked after every event. Each situation in which one does not apply is an
 // Exemption.
 //
 // The model omits the optional fencing mechanisms (cgroup, PID namespace, admission, watchdog device), the pidfd and

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Exemption names a situation in which the protocol does not promise an invariant. docs/simulation.md lists each one
+// Exemption names a situation in which the protocol does not promise an invariant. docs/internals/simulation.md lists each one
 // with its reason and how often it applied, and a test compares that list with this one.
 //
 // An exemption describes the protocol, never the current code. If the code violates an invariant that it could keep,

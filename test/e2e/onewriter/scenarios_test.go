@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// scenarios returns the scenarios, named after the hazards in docs/hazards.md.
+// scenarios returns the scenarios, named after the hazards in docs/internals/hazards.md.
 func scenarios() []scenario {
 	return []scenario{
 		{name: "A1-agent-killed", inject: agentKilled, store: true},

@@ -62,7 +62,7 @@ func ReadRawPIDFile(dataDir string) (PIDFile, error) {
 }
 
 // findNamespacedPostmaster returns the host PID of the process that works in dataDir as PID 1 of a PID namespace, or 0.
-// A postmaster in its own namespace (an optional fencing mechanism, see docs/safety.md) writes 1 to postmaster.pid.
+// A postmaster in its own namespace (an optional fencing mechanism, see docs/internals/arguments.md) writes 1 to postmaster.pid.
 func findNamespacedPostmaster(dataDir string) int {
 	files, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range files {
