@@ -71,7 +71,8 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		require.NoError(t, err)
 		require.False(t, f.Writes)
 		require.Equal(t, []string{"bring " + l.name + " back online", "bring " + gone.name + " back online",
-			"make sure that PostgreSQL is not running on " + l.name + ", then set failsafe_mode to false"}, f.Remedies)
+			"make sure that PostgreSQL is not running on " + l.name + ", then set failsafe_mode to false " +
+				"(pgregent edit-config --force -s failsafe_mode=false)"}, f.Remedies)
 	})
 }
 

@@ -343,11 +343,12 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 	if w.lostMajorityReason != "" {
 		return w.lostMajorityRemedies()
 	}
-	// While no member can be elected, the agents leave a stopped server down, and start it once they have the lease. That
-	// is not a fault, and such a member may have the most WAL.
+	// While no member can be elected, the agents leave a stopped or crashed server down, and start it once they have the
+	// lease. That is not a fault, and such a member may have the most WAL.
 	electionBlocked := winner == nil && w.beforeFailure.Leader.Name == ""
 	canServe := func(s *simMember) bool {
-		return s.isRunning() || electionBlocked && s.Status.State == cluster.StateStopped
+		isDown := s.Status.State == cluster.StateStopped || s.Status.State == cluster.StateCrashed
+		return s.isRunning() || electionBlocked && isDown
 	}
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCSFailures(snap, statuses, lost)
@@ -389,24 +390,34 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 	if missing := w.unreachableMembersWithLatestCommits(last.Holder); len(all) == 0 && len(missing) > 0 {
 		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
 	}
+	turnFailsafeOff := "make sure that PostgreSQL is not running on " + last.Holder + ", then set failsafe_mode to false " +
+		"(pgregent edit-config --force -s failsafe_mode=false)"
+	withoutFailsafe := func(o *simulation) {
+		o.policyConfig.Dynamic.FailsafeMode = false
+		for _, s := range o.survivors {
+			s.lease.SetFailsafe(false, 0)
+		}
+	}
 	if w.policyConfig.Dynamic.FailsafeMode {
-		try("make sure that PostgreSQL is not running on "+last.Holder+", then set failsafe_mode to false",
-			w.failedMembers, func(o *simulation) {
-				o.policyConfig.Dynamic.FailsafeMode = false
-				for _, s := range o.survivors {
-					s.lease.SetFailsafe(false, 0)
-				}
-			})
+		try(turnFailsafeOff, w.failedMembers, withoutFailsafe)
 	}
 	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
 	mostWALFirst := slices.Clone(w.survivors)
 	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })
-	for _, s := range mostWALFirst {
-		try("force a failover to "+s.Member+", which discards any WAL that it has not received", w.failedMembers, func(o *simulation) {
-			o.failoverRequest = cluster.Failover{Candidate: s.Member}
-		})
+	tryForcing := func(firstStep string, prepare func(*simulation)) {
+		for _, s := range mostWALFirst {
+			try(firstStep+"force a failover to "+s.Member+", which discards any WAL that it has not received "+
+				"(pgregent failover --candidate "+s.Member+" --force)", w.failedMembers, func(o *simulation) {
+				prepare(o)
+				o.failoverRequest = cluster.Failover{Candidate: s.Member}
+			})
+		}
+	}
+	tryForcing("", func(*simulation) {})
+	if len(all) == 0 && w.policyConfig.Dynamic.FailsafeMode { // A forced failover needs the votes too.
+		tryForcing(turnFailsafeOff+", and ", withoutFailsafe)
 	}
 	return all
 }

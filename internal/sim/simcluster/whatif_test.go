@@ -175,7 +175,7 @@ func remedy(advice string) string {
 	case failover:
 		to, _, _ = strings.Cut(to, ",")
 		return "failover " + to
-	case strings.HasSuffix(advice, "set failsafe_mode to false"):
+	case strings.Contains(advice, "set failsafe_mode to false"):
 		return "failsafe off"
 	case strings.HasPrefix(advice, "set synchronous_mode_strict to false"):
 		return "set synchronous_mode_strict=false"
