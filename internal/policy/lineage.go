@@ -64,6 +64,20 @@ func noMemberMatchesLineage(v View, meta cluster.LeaseMetadata) bool {
 	return writer && whyContradictsLineage(meta, b.History, b.End, b.Promotions).Applies()
 }
 
+// isLineageLost reports whether this node has diverged, and no member is left that could continue the cluster's lineage. The
+// last holder of the lease has responded too, so the lineage is not merely out of reach.
+func isLineageLost(v View) bool {
+	return whyDiverged(v).Applies() && noMemberMatchesLineage(v, metadataWithoutAbortedPromotions(v))
+}
+
+// acceptsDivergedData reports whether diverged data may become the primary.
+//
+// Safety: only a forced request, which accepts the loss of commits, promotes such data, and never while a member has the lineage.
+// PostgreSQL must run as a standby, so that the acquisition announces a new timeline and replaces the lineage in the record.
+func acceptsDivergedData(v View) bool {
+	return operatorForcedThisNode(v) && v.Server.isResponsiveReplica() && isLineageLost(v)
+}
+
 // noMemberMatchesHistoryKey reports whether all members have responded and none has the WAL that the history key
 // describes. Its writer may have been the leader only briefly, and its successors may have diverged before updating the
 // key. If the key still counted, every member would be disqualified forever.

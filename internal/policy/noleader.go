@@ -64,6 +64,9 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 		// The WAL may only seem to have diverged. Without the full history, this node would stay ineligible.
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
+	case isStopped && isLineageLost(v):
+		d.Detail = "no leader, and all members have diverged; starting PostgreSQL read-only so that a failover can be forced"
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
 }

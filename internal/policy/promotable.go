@@ -302,7 +302,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 		}
 		return why
 	}
-	if why := whyDiverged(v); why.Applies() {
+	if why := whyDiverged(v); why.Applies() && !acceptsDivergedData(v) {
 		return why
 	}
 	// Being named does not waive this check. The previous leader and its successor had all of its WAL, but a Patroni
