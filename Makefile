@@ -48,7 +48,7 @@ test-all: ## install missing dependencies and run every test against every serve
 	@.ci/deps all
 	@.ci/test all $(PARTS)
 
-# The time budget of "make explore" and "make torture", and further arguments such as EXPLORE='-config default' or TORTURE='-pg 18'.
+# The time budget of "make explore" and "make torture", and further arguments such as EXPLORE='-tier within' or TORTURE='-pg 18'.
 # See docs/internals/simulation.md and docs/torture.md.
 FOR ?= 20m
 EXPLORE ?=

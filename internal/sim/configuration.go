@@ -17,8 +17,8 @@ func (c Configuration) Run(seed uint64) Result {
 	return r
 }
 
-// Configurations returns all configurations. The first three draw all kinds of faults together, and the cluster that
-// "pgregent init" creates gets more seeds than all others combined. The rest concentrate on one feature each.
+// Configurations returns all configurations. The first three of each tier draw all kinds of faults together, and the cluster
+// that "pgregent init" creates gets more seeds than all others combined. The rest concentrate on one feature each.
 func Configurations() []Configuration {
 	const quorum, on, off = "synchronous_mode=quorum", "synchronous_mode=on", "synchronous_mode=off"
 	const strict, early, two = " synchronous_mode_strict=true", " early=on", " synchronous_node_count=2"
@@ -38,7 +38,7 @@ func Configurations() []Configuration {
 	}
 	crashes := func(mode string) Options { return only(mode, "crash-under-load", "slow-wal", "cut-pair") }
 	rollbacks := func(mode string) Options {
-		return only(mode, "roll-back", "kill-postgres", "kill-agent", "cut-pair", "slow-wal", "switchover", "stop")
+		return only(mode, "roll-back", "roll-back-running", "kill-postgres", "kill-agent", "cut-pair", "slow-wal", "switchover", "stop")
 	}
 	restores := func(mode string) Options {
 		return only(mode, "restore-dcs", "switchover", "kill-postgres", "cut-pair", "holder-cut")
@@ -49,7 +49,8 @@ func Configurations() []Configuration {
 	}
 	unfenced := func(mode string) Options {
 		o := leaderFaults(mode)
-		o.Focus = append(o.Focus, "freeze-several", "freeze-guard", "freeze-receiver", "cut-members", "holder-cut", "kill-new", "hold-replay")
+		o.Focus = append(o.Focus, "freeze-several", "freeze-guard", "freeze-receiver", "cut-members", "holder-cut", "kill-new", "hold-replay",
+			"wrong-clock")
 		o.Unfenced, o.Init = true, mode == ""
 		return o
 	}
@@ -59,20 +60,13 @@ func Configurations() []Configuration {
 	}
 	mixed := leaderFaults(off)
 	mixed.Patroni = true
-	return []Configuration{
-		{"default", 900, Options{Init: true}},
-		{"asynchronous", 80, Options{}},
-		{"quorum", 50, Options{Synchronous: quorum + early}},
-
-		{"unfenced", 30, unfenced("")},
-		{"unfenced-quorum", 10, unfenced(quorum)},
-		{"unfenced-on", 10, unfenced(on)},
+	within := []Configuration{
+		{"default", 680, Options{Init: true}},
+		{"asynchronous", 40, Options{}},
+		{"quorum", 25, Options{Synchronous: quorum + early}},
 
 		{"degraded", 10, degraded(only(quorum+early, "slow-wal", "kill-new", "cut", "cut-pair", "kill-agent"))},
-		{"degraded-unfenced", 5, degraded(unfenced(""))},
 
-		{"patroni", 20, Options{Patroni: true}},
-		{"patroni-synchronous", 10, Options{Patroni: true, Synchronous: on}},
 		{"failsafe", 20, Options{Failsafe: true, Focus: []string{"dcs-outage", "holder-cut", "voter-restart", "voter-flip", "list-lost"}}},
 		{"operators", 25, focus("restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low")},
 		{"rolling-restart", 10, focus("rolling-restart")},
@@ -111,6 +105,24 @@ func Configurations() []Configuration {
 			"cut-pair", "switchover", "stop", "pause", "restart-postgres", "lose-reply")},
 		{"standby-cluster-on", 10, only(on, "standby-cluster", "freeze")},
 
+		{"reports-asynchronous", 20, reports(leaderFaults(off))},
+		{"reports-on", 20, reports(leaderFaults(on))},
+		{"reports-quorum", 20, reports(leaderFaults(quorum + early))},
+		{"reports-operators", 20, reports(only(off, "break", "kill-postgres", "switchover", "restart-postgres", "reinit"))},
+	}
+	beyond := []Configuration{
+		{"default-beyond", 200, Options{Init: true}},
+		{"asynchronous-beyond", 30, Options{}},
+		{"quorum-beyond", 25, Options{Synchronous: quorum + early}},
+
+		{"unfenced", 30, unfenced("")},
+		{"unfenced-quorum", 10, unfenced(quorum)},
+		{"unfenced-on", 10, unfenced(on)},
+		{"degraded-unfenced", 5, degraded(unfenced(""))},
+
+		{"patroni", 20, Options{Patroni: true}},
+		{"patroni-synchronous", 10, Options{Patroni: true, Synchronous: on}},
+
 		{"rollback-asynchronous", 8, rollbacks(off)},
 		{"rollback-on", 8, rollbacks(on)},
 		{"rollback-on-strict", 8, rollbacks(on + strict)},
@@ -121,11 +133,14 @@ func Configurations() []Configuration {
 		{"restore-on", 10, restores(on)},
 		{"restore-quorum", 10, restores(quorum + early)},
 
-		{"reports-asynchronous", 20, reports(leaderFaults(off))},
-		{"reports-on", 20, reports(leaderFaults(on))},
-		{"reports-quorum", 20, reports(leaderFaults(quorum + early))},
 		{"reports-patroni", 20, reports(mixed)},
-		{"reports-operators", 20, reports(only(off, "break", "kill-postgres", "switchover", "restart-postgres", "reinit"))},
 		{"reports-lost-events", 20, reports(only(off, "lose-events", "kill", "kill-postgres", "switchover"))},
 	}
+	for i := range within {
+		within[i].Tier = Within
+	}
+	for i := range beyond {
+		beyond[i].Tier = Beyond
+	}
+	return append(within, beyond...)
 }

@@ -82,6 +82,9 @@ func codeBugs() []codeBug {
 	soon.Focus = []string{"brief-partition"}
 	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", NoFailsafe: true,
 		Only: true, Focus: []string{"roll-back"}}
+	// The row of a rollback must not permit the loss of a commit if a recorded position reveals the rollback.
+	recordedRollback := rollback
+	recordedRollback.Tier, recordedRollback.Focus = sim.Beyond, []string{"roll-back", "busy"}
 	crash := func(mode string) sim.Options {
 		return sim.Options{Synchronous: "synchronous_mode=" + mode, NoFailsafe: true, Only: true,
 			Focus: []string{"crash-under-load", "slow-wal", "cut-pair"}}
@@ -103,7 +106,7 @@ func codeBugs() []codeBug {
 		{"a primary ignores the positions of its standbys", "internal/agent/lineage/rollback.go", "standbys := r.queryStandbyPositions(ctx)",
 			"var standbys []standbyPosition", rollback},
 		{"a rolled-back synchronous standby is promoted", "internal/policy/rollback.go", "(wasPrimary || synchronous) &&",
-			"(wasPrimary || synchronous && false) &&", rollback},
+			"(wasPrimary || synchronous && false) &&", recordedRollback},
 		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", focus("kill-new")},
 		{"a DCS read does not yield the scheduler", "internal/agent/adapters.go",
 			"return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })",

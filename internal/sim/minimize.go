@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
 // Minimize simplifies a failed run for as long as the same check fails first. It drops commands, and
@@ -62,17 +64,25 @@ func (m *minimizer) adoptIfSameFailure(commands []string) bool {
 		return false
 	}
 	// Recovery is promised only after the faults have ended.
-	if settle := slices.IndexFunc(commands, isSettleCommand); settle > 0 && commands[settle-1] != "end-faults" {
-		return false
+	for i, command := range commands {
+		if i > 0 && isSettleCommand(command) && commands[i-1] != "end-faults" {
+			return false
+		}
 	}
 	// Reports are complete only some time after the recovery, so the commands from there on must stay.
-	settle := slices.IndexFunc(m.best.Commands, isSettleCommand)
+	settle := len(m.best.Commands) - 1
+	for settle > 0 && !isSettleCommand(m.best.Commands[settle]) {
+		settle--
+	}
 	checksReports := settle > 0 && slices.Contains(commands, "check-reports")
 	if checksReports && !strings.HasSuffix(key, strings.Join(m.best.Commands[settle:], "\n")) {
 		return false
 	}
 	r := Replay(commands)
-	if r.Err != nil || len(r.Violations) == 0 || r.Violations[0].Check != m.best.Violations[0].Check {
+	failsAlike := r.Err == nil && len(r.Violations) > 0 && r.Violations[0].Check == m.best.Violations[0].Check
+	// Without the commands before it, the loss of a machine may no longer be within the assumptions.
+	hasNewBreach := slices.ContainsFunc(r.Breaches, func(b simcluster.Breach) bool { return !slices.Contains(m.best.Breaches, b) })
+	if !failsAlike || hasNewBreach {
 		m.rejected[key] = true
 		return false
 	}
@@ -115,8 +125,8 @@ func FaultCommandNames(commands []string) []string {
 func (m *minimizer) dropArguments(i int) {
 	for w := 1; w < len(strings.Fields(m.best.Commands[i])); {
 		words := strings.Fields(m.best.Commands[i])
-		// Without credentials, a duplicate causes failures of its own, which would hide the one that was found.
-		if words[w] == "pki" && slices.Contains(FaultCommandNames(m.best.Commands), "duplicate") {
+		// Without this word, the run would fail for what the row of its breach permits.
+		if words[w] == "beyond" {
 			w++
 			continue
 		}

@@ -48,6 +48,7 @@ func (p *scenarioRunner) finish() Result {
 	}
 	defer w.Close()
 	r.Violations, r.Exemptions = w.Violations(), w.AppliedExemptions()
+	r.Breaches, r.Permitted, r.Remedies = w.Breaches(), w.PermittedViolations(), w.Remedies()
 	r.Hash, r.Events, r.Time = w.Hash(), w.EventCount(), w.Now()
 	if p.panicked != nil {
 		what := fmt.Sprint(p.panicked)

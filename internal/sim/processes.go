@@ -45,18 +45,23 @@ func (g *generator) injectProcessFault(kind string, n *simcluster.Node) {
 			g.injectFault(pickRandom(r, "kill", "kill-agent", "kill-postgres", "freeze", "cut", "lose-reply"),
 				pickRandom(r, nodes...), n)
 		}
-	case "kill-agent-and-guard": // agent and guard, and possibly the postmaster
+	case "kill-agent-and-guard", "kill-all-processes":
 		busy()
-		if r.IntN(2) == 0 {
-			g.runCommand("%s %s", pickRandom(r, "kill-postmaster", "kill-agent"), a)
-		} else {
+		switch {
+		case kind == "kill-agent-and-guard":
+		case r.IntN(3) == 0:
+			g.runCommand("kill-postmaster %s", a)
+		default:
 			g.runCommand("freeze-postmaster %s %v", a, long())
 		}
 		g.runCommand("kill-agent %s", a)
 		g.runCommand("kill-guard %s", a)
-	case "freeze-several": // freeze two or all three of the processes
+	case "freeze-several", "freeze-all-processes": // freeze two or all three of the processes
 		busy()
-		spared := r.IntN(4)
+		spared := -1
+		if kind == "freeze-several" {
+			spared = r.IntN(3)
+		}
 		for i, what := range [...]string{"freeze", "freeze-guard", "freeze-postmaster"} {
 			if i != spared {
 				g.runCommand("%s %s %v", what, a, long())

@@ -21,58 +21,11 @@ type seedProfile struct {
 	ttl              int
 	nodeNames        []string
 	hasFailsafe      bool
-	isUnfenced       bool
 	hasWitness       bool
 	degrades         bool
-}
 
-// faultKind is a kind of fault and its relative frequency in seeds that include it.
-type faultKind struct {
-	name   string
-	weight int
-}
-
-// allFaultKinds returns every kind of fault. Any of them may be drawn together with any other.
-func allFaultKinds() []faultKind {
-	return []faultKind{
-		// Machines and processes.
-		{"kill", 3}, {"kill-agent", 2}, {"kill-postgres", 2}, {"kill-guard", 1}, {"kill-postmaster", 2}, {"kill-new", 1},
-		{"kill-agent-and-guard", 1}, {"freeze", 3}, {"freeze-node", 1}, {"freeze-guard", 2}, {"freeze-postmaster", 2},
-		{"freeze-several", 1}, {"freeze-receiver", 2}, {"stop", 2}, {"busy", 1}, {"drift", 1}, {"witness", 3},
-		// PostgreSQL.
-		{"fail", 2}, {"break", 2}, {"crash-under-load", 2}, {"slow-checkpoint", 2}, {"hold-replay", 1},
-		{"parameter-too-low", 1},
-		// Disks.
-		{"wipe", 1}, {"roll-back", 1}, {"lose-state", 1}, {"lose-voter-state", 1}, {"lose-events", 1},
-		{"hang-disk", 2}, {"slow-disk", 1},
-		// The network.
-		{"cut", 2}, {"cut-dcs", 3}, {"cut-pair", 2}, {"cut-members", 2}, {"brief-partition", 2}, {"slow-dcs", 2},
-		{"slow-wal", 2}, {"slow-cut", 1}, {"lose-reply", 3}, {"ttl-lost", 1}, {"lose-site", 2},
-		// Sequences that are aimed at failsafe mode.
-		{"dcs-outage", 4}, {"holder-cut", 3}, {"voter-restart", 3}, {"voter-flip", 2}, {"list-lost", 2},
-		// The contents of the DCS.
-		{"delete-leader", 1}, {"delete-lease", 1}, {"delete-initialize", 1}, {"expire-session", 1}, {"garbage", 1},
-		{"restore-lease", 1}, {"restore-dcs", 1}, {"empty-dcs", 1},
-		// Operators.
-		{"switchover", 4}, {"failover", 1}, {"schedule", 1}, {"pause", 1}, {"ttl", 2}, {"tag", 1}, {"swap", 2},
-		{"start-manually", 1}, {"duplicate", 1}, {"restart-postgres", 2}, {"schedule-restart", 1}, {"reinit", 1},
-		{"cancel-reinit", 1}, {"rolling-restart", 1}, {"standby-cluster", 1},
-	}
-}
-
-// isPossible reports whether the cluster has what a kind of fault acts on.
-func (p *seedProfile) isPossible(kind string, o Options) bool {
-	switch kind {
-	case "witness":
-		return p.hasWitness
-	case "lose-site":
-		return o.CrossSite != ""
-	case "swap":
-		return !o.Init
-	case "dcs-outage", "holder-cut", "voter-restart", "voter-flip", "list-lost", "lose-voter-state":
-		return p.hasFailsafe
-	}
-	return true
+	breachKind  string        // the kind of fault that violates an assumption, once; empty if there is none
+	breachAfter time.Duration // it takes the place of the first fault after this time
 }
 
 func randomDuration(r *rand.Rand, lo, hi time.Duration) time.Duration {
@@ -93,32 +46,16 @@ func drawProfile(r *rand.Rand, seed uint64, o Options) seedProfile {
 	p.degrades = o.Degrade
 	p.drawFaultKinds(r, o)
 	p.modelCommand = drawModelCommand(r, seed, p.ttl, o)
-	if p.isUnfenced = o.Unfenced; o.Unfenced {
+	if o.Unfenced {
 		p.modelCommand += " unfenced"
+	}
+	if o.Tier == Beyond {
+		p.modelCommand += " beyond"
 	}
 	if o.CrossSite != "" {
 		p.drawSites(r, o)
 	}
 	return p
-}
-
-// drawFaultKinds selects a random subset of the kinds. Small subsets repeat the same few faults often, and large ones
-// combine many.
-func (p *seedProfile) drawFaultKinds(r *rand.Rand, o Options) {
-	oneIn := pickRandom(r, 3, 5, 10)
-	for _, k := range allFaultKinds() {
-		drawn := r.IntN(oneIn) == 0 && !o.Only
-		weight := k.weight
-		if slices.Contains(o.Focus, k.name) {
-			drawn, weight = true, max(weight, 2)
-		}
-		if drawn && p.isPossible(k.name, o) {
-			p.faultKinds = append(p.faultKinds, slices.Repeat([]string{k.name}, weight)...)
-		}
-	}
-	if len(p.faultKinds) == 0 {
-		p.faultKinds = []string{"kill"}
-	}
 }
 
 func drawModelCommand(r *rand.Rand, seed uint64, ttl int, o Options) string {
@@ -183,7 +120,7 @@ func (p *seedProfile) drawCluster(r *rand.Rand, o Options) {
 	}
 	p.nodeNames = []string{"a", "b", "c", "d", "e"}[:n]
 	members := slices.Clone(p.nodeNames)
-	if o.Patroni || r.IntN(5) == 0 && !o.Only {
+	if o.Patroni || r.IntN(5) == 0 && !o.Only && o.Tier == Unrestricted {
 		for i := 1 + r.IntN(n-1); i < n; i++ {
 			members[i] += ":patroni"
 		}

@@ -13,18 +13,36 @@ func (g *generator) rollBackDisk(n *simcluster.Node) {
 		g.runCommand("snapshot %s", host)
 		g.runCommand("run %v", randomDuration(r, 0, pickRandom(r, time.Second, 10*time.Second)))
 	}
-	switch how := r.IntN(5); {
-	case how == 0:
+	switch r.IntN(4) {
+	case 0:
 		g.runCommand("roll-back %s state", host)
-	case how == 1:
+	case 1:
 		g.runCommand("kill-agent %s", host)
 		g.runCommand("roll-back %s", host)
-	case how == 2 && n.CanRollBackWhileRunning():
-		g.runCommand("roll-back %s running", host)
 	default:
 		g.runCommand("roll-back %s", host)
 	}
-	if r.IntN(3) == 0 { // Another member fails before this one has caught up.
+	g.sometimesKillAnother(host)
+}
+
+// rollBackRunningPrimary rolls the primary's WAL back while it keeps running, as a snapshot with memory does.
+func (g *generator) rollBackRunningPrimary() {
+	g.runCommand("await-primary %ds", 3*g.profile.ttl)
+	host := g.primaryHost()
+	if host == "" {
+		return
+	}
+	g.runCommand("snapshot %s", host)
+	g.runCommand("run %v", randomDuration(g.rng, 0, pickRandom(g.rng, time.Second, 10*time.Second)))
+	if g.scenario.World().Node(host).CanRollBackWhileRunning() {
+		g.runCommand("roll-back %s running", host)
+		g.sometimesKillAnother(host)
+	}
+}
+
+// sometimesKillAnother makes another member fail before the one that was rolled back has caught up.
+func (g *generator) sometimesKillAnother(host string) {
+	if r := g.rng; r.IntN(3) == 0 {
 		g.runCommand("run %v", randomDuration(r, 0, 300*time.Millisecond))
 		g.runCommand("kill %s", g.otherHosts(host)[0])
 	}

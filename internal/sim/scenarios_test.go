@@ -37,6 +37,29 @@ func TestRegressions(t *testing.T) {
 	}
 }
 
+// TestExamples plays the examples of the rows of "Beyond the assumptions". Each must stay within its row and recover. It must
+// also still show a violation that the row permits, or need an operator, with its own delays or with others.
+func TestExamples(t *testing.T) {
+	files, err := filepath.Glob("testdata/beyond/*.txt")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Parallel()
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			require.Contains(t, string(text), "\nend-faults\nsettle ")
+			_, isExample := firstFailure(sim.ParseCommands(string(text)), 300, func(r sim.Result) bool {
+				require.NoError(t, r.Err)
+				require.Len(t, r.Breaches, 1)
+				require.Empty(t, r.Violations, "%s", strings.Join(r.Commands, "\n"))
+				return len(r.Permitted) > 0 || len(r.Remedies) > 0
+			})
+			require.True(t, isExample, "nothing is lost any more; move the file to testdata/regressions, without the word beyond")
+		})
+	}
+}
+
 // TestKnownFailures checks that each known failure still fails as its file says, and that docs/safety.md links to it.
 // An unrelated change can shift the random delays that a scenario depends on, so other delays are tried as well.
 func TestKnownFailures(t *testing.T) {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -11,20 +12,23 @@ import (
 )
 
 // Options describes the clusters and schedules that seeds generate. With the zero value, the cluster is asynchronous, all
-// kinds of faults are drawn, and no bug is injected.
+// kinds of faults are drawn without restriction, and no bug is injected.
 type Options struct {
+	// Tier limits the faults that violate an assumption. For Beyond, the breach is the one that Patroni or Unfenced implies,
+	// or else one of those in Focus, or else any.
+	Tier Tier
 	// Init selects the cluster that "pgregent init" creates: three members or two and a witness, with the embedded DCS,
 	// quorum commit, early failover and failsafe mode.
 	Init       bool
 	Bug        simcluster.Bug
 	Focus      []string // kinds of faults that every seed includes
 	Only       bool     // exclude all kinds that are not in Focus
-	Patroni    bool     // every seed has a Patroni member, instead of a fifth of them, or none with Only
+	Patroni    bool     // every seed has a Patroni member, instead of a fifth of the unrestricted ones without Only
 	Late       bool     // requests may be applied late in every seed
 	Failsafe   bool     // enable failsafe mode in every seed, instead of in a third of them
 	NoFailsafe bool     // disable failsafe mode in every seed
-	// Unfenced disables the guard's deadline, lets clocks run from a thousand times too slow to twenty times too fast, and
-	// checks only that no acknowledged commit is lost.
+	// Unfenced disables the guard's deadline, lets clocks run from a thousand times too slow to twenty times too fast.
+	// Unless Tier is Beyond, only the loss of an acknowledged commit is then reported.
 	Unfenced bool
 	// Degrade makes members become degraded and sound again between the faults.
 	Degrade bool
@@ -44,6 +48,9 @@ type Options struct {
 type Result struct {
 	Seed         uint64
 	Violations   []simcluster.Violation
+	Breaches     []simcluster.Breach    // the ways in which the schedule has violated the assumptions
+	Permitted    []simcluster.Violation // the violations that the row of the breach permits; they are not in Violations
+	Remedies     []string               // the commands that the operator has run on the advice of pgregent check
 	Hash         uint64                 // digest of all events
 	Events       uint64                 // number of events
 	Time         time.Duration          // simulated
@@ -94,6 +101,9 @@ func Run(seed uint64, o Options) Result {
 	}
 	result := g.finish()
 	result.Seed, result.ReportErrors = seed, wrong
+	if o.Tier == Within && len(result.Breaches) > 0 {
+		result.Err = errors.Join(result.Err, fmt.Errorf("the schedule is not within the assumptions: %v", result.Breaches))
+	}
 	return result
 }
 
@@ -106,9 +116,12 @@ type generator struct {
 
 func (g *generator) runCommand(format string, args ...any) { g.do(fmt.Sprintf(format, args...)) }
 
+// faultOverhang is added to the duration of the faults, because the start of the cluster takes part of that.
+const faultOverhang = 20 * time.Second
+
 func (g *generator) runSchedule() {
 	w := g.scenario.World()
-	for !g.hasFailed() && w.Now() < g.profile.faultDuration+20*time.Second {
+	for !g.hasFailed() && (w.Now() < g.profile.faultDuration+faultOverhang || g.profile.breachKind != "") {
 		interval := g.profile.maxFaultInterval
 		if g.rng.IntN(6) == 0 {
 			interval = 300 * time.Millisecond // The next fault meets the reaction to the last one.
@@ -117,18 +130,31 @@ func (g *generator) runSchedule() {
 			g.runCommand("%s %s", pickRandom(g.rng, "degrade", "repair"), pickRandom(g.rng, g.profile.nodeNames...))
 		}
 		g.runCommand("run %v", randomDuration(g.rng, 0, interval))
+		if g.profile.breachKind == "roll-back" && g.rng.IntN(3) == 0 { // The snapshot can be several faults old.
+			g.runCommand("snapshot %s", pickRandom(g.rng, g.profile.nodeNames...))
+		}
 		g.injectRandomFault()
 	}
-	g.runCommand("end-faults")
-	g.runCommand("settle %v", baseRecoveryTimeout+3*time.Duration(g.profile.ttl)*time.Second)
+	g.endFaultsAndSettle()
 	g.runCommand("run 5s")
+}
+
+// endFaultsAndSettle ends all faults, and checks that the cluster recovers (L1).
+func (g *generator) endFaultsAndSettle() {
+	g.runCommand("end-faults")
+	g.runCommand("settle %v", g.recoveryTimeout())
+}
+
+func (g *generator) recoveryTimeout() time.Duration {
+	return baseRecoveryTimeout + 3*time.Duration(g.profile.ttl)*time.Second
 }
 
 // injectRandomFault injects one random fault. It also occasionally restarts nodes and heals the network.
 func (g *generator) injectRandomFault() {
 	// Some faults inject a further one. If the seed has drawn no other kind, only this limit ends the chain.
 	const maxOverrun = 3 * time.Minute
-	if g.hasFailed() || g.scenario.World().Now() > g.profile.faultDuration+maxOverrun {
+	now := g.scenario.World().Now()
+	if g.hasFailed() || now > g.profile.faultDuration+maxOverrun && g.profile.breachKind == "" {
 		return
 	}
 	if g.profile.hasWitness && g.rng.IntN(3) == 0 {
@@ -143,7 +169,11 @@ func (g *generator) injectRandomFault() {
 	if g.rng.IntN(4) == 0 {
 		g.runCommand("heal")
 	}
-	g.injectFault(pickRandom(g.rng, g.profile.faultKinds...), pickRandom(g.rng, nodes...), pickRandom(g.rng, nodes...))
+	kind := pickRandom(g.rng, g.profile.faultKinds...)
+	if g.profile.breachKind != "" && now >= g.profile.breachAfter {
+		kind, g.profile.breachKind = g.profile.breachKind, ""
+	}
+	g.injectFault(kind, pickRandom(g.rng, nodes...), pickRandom(g.rng, nodes...))
 }
 
 // injectFault injects a fault of the given kind on node n. m is the second node for faults that need one.
@@ -159,7 +189,8 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "freeze", "freeze-guard", "freeze-postmaster", "freeze-node":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond,
 			time.Duration(g.profile.ttl)*2*time.Second))
-	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events", "crash-under-load":
+	case "kill-postmaster", "busy", "kill-agent-and-guard", "freeze-several", "start-manually", "lose-events", "crash-under-load",
+		"kill-all-processes", "freeze-all-processes":
 		g.injectProcessFault(kind, n)
 	case "cut":
 		g.runCommand("cut %s", a)
@@ -178,15 +209,19 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "slow-dcs", "slow-wal", "slow-disk":
 		g.runCommand("%s %s %v", kind, a, randomDuration(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
-		rate := 0.9 + 0.2*r.Float64()
-		if g.profile.isUnfenced {
-			rate *= pickRandom(r, 0.001, 0.1, 0.5, 1, 1, 2, 5, 20)
-		}
-		g.runCommand("drift %s %.3f", a, rate)
+		g.runCommand("drift %s %.3f", a, 0.9+0.2*r.Float64())
+	case "wrong-clock":
+		g.runCommand("drift %s %.3f", a, (0.9+0.2*r.Float64())*pickRandom(r, 0.001, 0.1, 0.5, 2, 5, 20))
 	case "swap":
 		g.swapPatroniAndPgregent(n)
 	case "roll-back":
 		g.rollBackDisk(n)
+	case "roll-back-running":
+		g.rollBackRunningPrimary()
+	case "replace-machine":
+		g.replaceMachine(n)
+	case "restore-embedded-dcs":
+		g.restoreEmbeddedDCS(b)
 	case "lose-state", "lose-voter-state":
 		g.runCommand("kill %s", a)
 		g.runCommand("%s %s", kind, a)
@@ -196,7 +231,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 		}
 	case "witness":
 		g.injectWitnessFault(a)
-	case "duplicate":
+	case "duplicate", "duplicate-with-pki":
 		g.duplicateMember(a)
 	case "fail":
 		g.runCommand("fail %s %s", a, pickRandom(r, "promote", "start", "stop", "clone", "rewind"))

@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
@@ -56,7 +57,7 @@ func each(n uint64, do func(seed uint64) bool) {
 // TestDeterminism runs seeds twice and compares the digests of all events.
 func TestDeterminism(t *testing.T) {
 	each(40, func(seed uint64) bool {
-		o := sim.Options{Init: seed%2 == 0}
+		o := sim.Options{Init: seed%2 == 0, Tier: []sim.Tier{sim.Unrestricted, sim.Within, sim.Beyond}[seed%3]}
 		a, b := sim.Run(seed, o), sim.Run(seed, o)
 		if a.Hash != b.Hash || a.Events != b.Events {
 			t.Errorf("seed %d: %d events with digest %x, then %d with %x", seed, a.Events, a.Hash, b.Events, b.Hash)
@@ -104,15 +105,49 @@ func TestDefaultGetsMostSeeds(t *testing.T) {
 
 // TestExemptionsAreListed checks that the documentation gives the reason for exactly the exemptions that exist.
 func TestExemptionsAreListed(t *testing.T) {
-	text, err := os.ReadFile(root + "/docs/internals/simulation.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(text), "\n## Exemptions\n")
-	section, _, _ = strings.Cut(section, "\n## ")
 	var listed []simcluster.Exemption
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(section, -1) {
-		listed = append(listed, simcluster.Exemption(row[1]))
+	for name := range readTable(t, "internals/simulation.md", "Exemptions") {
+		listed = append(listed, simcluster.Exemption(name))
 	}
 	require.ElementsMatch(t, simcluster.Exemptions(), listed)
+}
+
+// TestBreachesAreListed checks that users are told of exactly the violations that the simulation permits.
+func TestBreachesAreListed(t *testing.T) {
+	const invariantsColumn = 3
+	listed := map[simcluster.Breach][]string{}
+	for name, cells := range readTable(t, "safety.md", "Beyond the assumptions") {
+		ids := regexp.MustCompile(`\b([IGL]\d+|REPORT)\b`).FindAllString(cells[invariantsColumn], -1)
+		listed[simcluster.Breach(name)] = append([]string{}, ids...)
+	}
+	require.Equal(t, simcluster.PermittedViolations(), listed)
+}
+
+// TestFaultKindsAreListed checks that the documentation gives the tier of every kind of fault.
+func TestFaultKindsAreListed(t *testing.T) {
+	want, listed := map[string]string{}, map[string]string{}
+	for _, k := range sim.FaultKinds() {
+		want[k.Name] = cmp.Or(string(k.Breach), string(sim.Within))
+	}
+	for row, cells := range readTable(t, "internals/simulation.md", "Tiers") {
+		for _, kind := range regexp.MustCompile("`([a-z-]+)`").FindAllStringSubmatch(cells[1], -1) {
+			listed[kind[1]] = row
+		}
+	}
+	require.Equal(t, want, listed)
+}
+
+// readTable returns the cells of the table rows in a section of a page, by the name in backquotes in their first cell.
+func readTable(t *testing.T, page, heading string) map[string][]string {
+	text, err := os.ReadFile(root + "/docs/" + page)
+	require.NoError(t, err)
+	_, section, _ := strings.Cut(string(text), "## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	rows := map[string][]string{}
+	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*").FindAllStringSubmatch(section, -1) {
+		rows[row[1]] = strings.Split(row[0], "|")[1:]
+	}
+	return rows
 }
 
 // bugSearchSeeds is the number of seeds within which the simulation must detect an injected bug.

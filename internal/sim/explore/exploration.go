@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -25,10 +26,13 @@ type exploration struct {
 	dir   string
 	log   io.Writer
 
+	skipsMinimizing bool
+
 	mu         sync.Mutex
 	seeds      map[string]uint64 // seeds started, by configuration
 	failures   map[string]int    // by configuration
 	exemptions map[simcluster.Exemption]int
+	outcomes   map[simcluster.Breach]map[string]int // seeds by row, and by "seeds", "operator" or a violated invariant
 	groups     []*failureGroup
 	err        error
 }
@@ -46,7 +50,7 @@ type failureGroup struct {
 func newExploration(known []sim.KnownFailure, out string, first uint64, log io.Writer) (*exploration, error) {
 	dir := filepath.Join(out, fmt.Sprint(first))
 	return &exploration{known: known, dir: dir, log: log, seeds: map[string]uint64{}, failures: map[string]int{},
-		exemptions: map[simcluster.Exemption]int{}}, os.MkdirAll(dir, 0o755)
+		exemptions: map[simcluster.Exemption]int{}, outcomes: map[simcluster.Breach]map[string]int{}}, os.MkdirAll(dir, 0o755)
 }
 
 // run runs seeds on all cores until ctx is done, or until limit seeds have run if that is not 0.
@@ -60,11 +64,11 @@ func (e *exploration) run(ctx context.Context, configurations []sim.Configuratio
 					return
 				}
 				r := c.Run(first + n)
-				exemptions := r.Exemptions
-				if len(r.Violations) > 0 {
+				e.countOutcome(r)
+				if len(r.Violations) > 0 && !e.skipsMinimizing {
 					r = sim.Minimize(r, e.hasEnoughExamplesOf)
 				}
-				e.record(c.Name, r, exemptions)
+				e.record(c.Name, r)
 			}
 		})
 	}
@@ -105,13 +109,31 @@ func (e *exploration) hasEnoughExamplesOf(r sim.Result) bool {
 		slices.ContainsFunc(e.groups, func(g *failureGroup) bool { return g.name == name && g.count >= enoughExamples })
 }
 
-// record counts a seed. If it failed, r is minimized, and is written at once so that an interruption loses nothing.
-func (e *exploration) record(configuration string, r sim.Result, exemptions []simcluster.Exemption) {
+// countOutcome counts the exemptions of a seed, and what its breach has led to.
+func (e *exploration) countOutcome(r sim.Result) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, x := range exemptions {
+	for _, x := range r.Exemptions {
 		e.exemptions[x]++
 	}
+	for _, b := range r.Breaches {
+		if e.outcomes[b] == nil {
+			e.outcomes[b] = map[string]int{}
+		}
+		e.outcomes[b]["seeds"]++
+		if len(r.Remedies) > 0 {
+			e.outcomes[b]["operator"]++
+		}
+		for _, v := range r.Permitted {
+			e.outcomes[b][v.ID]++
+		}
+	}
+}
+
+// record counts a failed seed. It is written at once, so that an interruption loses nothing.
+func (e *exploration) record(configuration string, r sim.Result) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if r.Err != nil {
 		e.err = errors.Join(e.err, fmt.Errorf("seed %d of %s: %w", r.Seed, configuration, r.Err))
 	}
@@ -135,8 +157,11 @@ func (e *exploration) record(configuration string, r sim.Result, exemptions []si
 func (e *exploration) groupOf(r sim.Result) *failureGroup {
 	g := &failureGroup{name: sim.MatchKnownFailure(e.known, r)}
 	belongs := func(other *failureGroup) bool { return other.name == g.name }
-	if g.name == "" {
+	if g.name == "" || e.skipsMinimizing {
 		g.isNew, g.check, g.faults = true, r.Violations[0].Check, sim.FaultCommandNames(r.Commands)
+		if e.skipsMinimizing { // Most of its faults are irrelevant.
+			g.faults = []string{fmt.Sprint(r.Breaches)}
+		}
 		digest := crc32.ChecksumIEEE([]byte(g.check + strings.Join(g.faults, " ")))
 		g.name = fmt.Sprintf("new-%s-%08x", r.Violations[0].ID, digest)
 		belongs = func(other *failureGroup) bool {
@@ -168,6 +193,16 @@ func (e *exploration) summarize() error {
 	fmt.Fprintln(w, "\nEXEMPTION\tSEEDS")
 	for _, x := range simcluster.Exemptions() {
 		fmt.Fprintf(w, "%s\t%d\n", x, e.exemptions[x])
+	}
+
+	fmt.Fprintln(w, "\nBREACH\tSEEDS\tOPERATOR NEEDED\tPERMITTED VIOLATIONS")
+	for _, breach := range slices.Sorted(maps.Keys(e.outcomes)) {
+		counts := e.outcomes[breach]
+		fmt.Fprintf(w, "%s\t%d\t%d\t", breach, counts["seeds"], counts["operator"])
+		for _, id := range simcluster.PermittedViolations()[breach] {
+			fmt.Fprintf(w, "%s:%d ", id, counts[id])
+		}
+		fmt.Fprintln(w)
 	}
 
 	fmt.Fprintln(w, "\nFAILURE\tSEEDS")

@@ -3,7 +3,7 @@
 //
 // Usage:
 //
-//	explore [-for 20m] [-first SEED] [-seeds N] [-config REGEXP] [-out DIRECTORY]
+//	explore [-for 20m] [-first SEED] [-seeds N] [-tier within|beyond] [-config REGEXP] [-minimize=false] [-out DIRECTORY]
 //	explore SCENARIO...
 //
 // The first form exits with status 1 if a failure is not among the known ones. The second form plays scenario files and
@@ -31,6 +31,8 @@ func main() {
 	first := flag.Uint64("first", uint64(time.Now().Unix())*1_000_000, "the first seed of each configuration")
 	limit := flag.Uint64("seeds", 0, "stop after this many seeds in total; 0 means no limit")
 	pattern := flag.String("config", "", "a regular expression for the whole name of the configurations to run; empty for all")
+	tier := flag.String("tier", "", "run only the configurations that are within the assumptions, or only those beyond them")
+	minimize := flag.Bool("minimize", true, "minimize failures; without that, none is attributed to a known failure")
 	out := flag.String("out", "bin/explore", "the directory in which each run gets a subdirectory for its scenarios")
 	known := flag.String("known", "internal/sim/testdata/known", "the directory of the known failures")
 	flag.Parse()
@@ -40,7 +42,8 @@ func main() {
 	if flag.NArg() > 0 {
 		err = replayFiles(flag.Args())
 	} else {
-		err = explore(*budget, *first, *limit, *pattern, *known, *out)
+		err = explore(options{budget: *budget, first: *first, limit: *limit, tier: sim.Tier(*tier), pattern: *pattern,
+			knownDir: *known, out: *out, minimize: *minimize})
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "explore:", err)
@@ -63,38 +66,51 @@ func replayFiles(files []string) error {
 	return nil
 }
 
-// explore runs at most limit seeds, beginning at first, of the configurations that pattern matches, until the budget is
-// spent. It attributes failures to the files in knownDir, and writes them below out.
-func explore(budget time.Duration, first, limit uint64, pattern, knownDir, out string) error {
-	if budget <= 0 {
-		return fmt.Errorf("-for is %v, expected a positive duration such as 20m", budget)
+// options holds the flags of the first form.
+type options struct {
+	budget        time.Duration
+	first, limit  uint64
+	tier          sim.Tier
+	pattern       string
+	knownDir, out string
+	minimize      bool
+}
+
+// explore runs seeds of the selected configurations until the budget is spent or the limit is reached.
+func explore(o options) error {
+	if o.budget <= 0 {
+		return fmt.Errorf("-for is %v, expected a positive duration such as 20m", o.budget)
 	}
-	configurations, err := selectConfigurations(pattern)
+	configurations, err := selectConfigurations(o.tier, o.pattern)
 	if err != nil {
 		return err
 	}
-	known, err := sim.LoadKnownFailures(knownDir)
+	known, err := sim.LoadKnownFailures(o.knownDir)
 	if err != nil {
 		return fmt.Errorf("%w; run from the root of the repository, or set -known", err)
 	}
-	e, err := newExploration(known, out, first, os.Stdout)
+	e, err := newExploration(known, o.out, o.first, os.Stdout)
 	if err != nil {
 		return err
 	}
+	e.skipsMinimizing = !o.minimize
 
 	// A signal ends the exploration early, with a summary. A second one ends the process.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, budget)
+	ctx, cancel := context.WithTimeout(ctx, o.budget)
 	defer cancel()
 	context.AfterFunc(ctx, stop)
 
-	fmt.Printf("Exploring for %v from seed %d. Scenarios are written to %s.\n", budget, first, e.dir)
-	return errors.Join(e.run(ctx, configurations, first, limit), e.summarize())
+	fmt.Printf("Exploring for %v from seed %d. Scenarios are written to %s.\n", o.budget, o.first, e.dir)
+	return errors.Join(e.run(ctx, configurations, o.first, o.limit), e.summarize())
 }
 
-func selectConfigurations(pattern string) ([]sim.Configuration, error) {
-	all := sim.Configurations()
+func selectConfigurations(tier sim.Tier, pattern string) ([]sim.Configuration, error) {
+	all := slices.DeleteFunc(sim.Configurations(), func(c sim.Configuration) bool { return tier != "" && c.Tier != tier })
+	if len(all) == 0 {
+		return nil, fmt.Errorf("-tier is %q, expected %s or %s", tier, sim.Within, sim.Beyond)
+	}
 	if pattern == "" {
 		return all, nil
 	}

@@ -130,10 +130,13 @@ type inFlightLeaseStep struct {
 }
 
 func (w *World) reportViolation(id, format string, args ...any) {
-	if w.opt.Unfenced && id != "I5" {
+	if w.opt.Unfenced && !w.opt.Beyond && id != "I5" {
 		return
 	}
 	v := Violation{ID: id, At: w.now, What: fmt.Sprintf(format, args...), Check: format}
+	if w.recordIfPermitted(v) {
+		return
+	}
 	for _, old := range w.violations {
 		if old.ID == v.ID && old.What == v.What {
 			return

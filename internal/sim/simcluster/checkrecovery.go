@@ -13,11 +13,17 @@ import (
 // rollingRestartTimeout is how long a rolling restart may continue in a healthy cluster.
 const rollingRestartTimeout = 3 * time.Minute
 
-// runUntilHealthy checks L1: the cluster becomes healthy within the given time, and a rolling restart ends.
+// runUntilHealthy checks L1: the cluster becomes healthy within the given time, and a rolling restart ends. After a breach,
+// the cluster may need an operator for that.
 func (s *Scenario) runUntilHealthy(a *arguments) {
 	w, d := s.w, a.nextDuration()
 	w.setHALoopsSuspended(false)
-	if !w.RunUntil(d, w.Healthy) && len(w.violations) == 0 {
+	hasRecovered := w.RunUntil(d, w.hasRecovered)
+	if !hasRecovered && w.currentBreach() != "" {
+		s.followRemedies(d)
+		hasRecovered = w.hasRecovered()
+	}
+	if !hasRecovered && len(w.violations) == 0 {
 		w.reportUnhealthy(d)
 		return
 	}
@@ -33,16 +39,22 @@ func (s *Scenario) runUntilHealthy(a *arguments) {
 // reportUnhealthy reports a violation of L1, unless no pgregent member could have acted.
 func (w *World) reportUnhealthy(after time.Duration) {
 	primary := w.soleLeader()
+	isLossUnaccepted := primary == nil && w.oracle.areCommitsDestroyed
+	details := w.lastDecisions()
+	if w.currentBreach() != "" {
+		// The operator accepts the loss, so only a cluster without any data may stay down. It has to be restored from a backup.
+		isLossUnaccepted = isLossUnaccepted && !slices.ContainsFunc(w.Nodes(), (*Node).hasData)
+		details += fmt.Sprintf("%sthe operator has run: %q\n", w.describeFindings(), w.breach.remedies)
+	}
 	switch {
-	case w.recordExemptionIf(exemptLastCopyDestroyed, primary == nil && w.oracle.areCommitsDestroyed):
+	case w.recordExemptionIf(exemptLastCopyDestroyed, isLossUnaccepted):
 		w.logf(nil, "not healthy %v after the last fault, because no member has every commit", after)
 	case w.recordExemptionIf(exemptPatroniStuck, w.isOnlyPatroniStuck(primary)):
 		w.logf(nil, "not healthy %v after the last fault, which is allowed with Patroni members", after)
 	case primary == nil:
-		w.reportViolation("L1", "no leader %v after the last fault:\n%s%s", after, w.Status(), w.lastDecisions())
+		w.reportViolation("L1", "no leader %v after the last fault:\n%s%s", after, w.Status(), details)
 	default:
-		w.reportViolation("L1", "a member does not follow the leader %v after the last fault:\n%s%s", after, w.Status(),
-			w.lastDecisions())
+		w.reportViolation("L1", "a member does not follow the leader %v after the last fault:\n%s%s", after, w.Status(), details)
 	}
 }
 
@@ -53,12 +65,12 @@ func (w *World) isOnlyPatroniStuck(primary *Node) bool {
 		return !slices.ContainsFunc(w.nodes, func(n *Node) bool { return !n.isPatroni && n.failsToFollow(primary) })
 	}
 	se := w.store.sessions[w.store.item(lease.KeyLeader).Session]
-	hasCandidate := slices.ContainsFunc(w.Nodes(), func(n *Node) bool {
-		return !n.isPatroni && n.disk.dataState == postgres.DataReady
-	})
+	hasCandidate := slices.ContainsFunc(w.Nodes(), func(n *Node) bool { return !n.isPatroni && n.hasData() })
 	hasPatroni := slices.ContainsFunc(w.Nodes(), (*Node).RunsPatroni)
 	return se != nil && se.isPatroni || hasPatroni && !hasCandidate
 }
+
+func (n *Node) hasData() bool { return n.disk.dataState == postgres.DataReady }
 
 // lastDecisions returns a line for each agent's last decision. It describes a violation of L1, and has no influence on
 // whether that is reported.

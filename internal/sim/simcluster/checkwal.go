@@ -207,7 +207,7 @@ func (a *agent) checkBusyLoop() {
 		a.currentSecond, a.cyclesThisSecond = s, 0
 	}
 	a.cyclesThisSecond++
-	if a.cyclesThisSecond == busyLoopCycles {
+	if a.cyclesThisSecond == busyLoopCycles*max(1, int(a.n.clockRate)) { // A fast clock shortens every wait.
 		a.w.reportViolation("HOT", "%s ran more than %d HA cycles in one second: %s", a.n.host, busyLoopCycles, a.lastReason)
 	}
 }

@@ -93,7 +93,7 @@
 //	model seed=7 jitter=20ms lose-reply=0.05 ...
 //	                           before cluster: draws durations and delays from a seed, as a simulation does. Further:
 //	                           latency, late, late-by, lose-request, fence-lag (at most 100ms), writes, expiry-delay,
-//	                           watch-cache, heartbeat-stream, two-site-commits, unfenced, bug;
+//	                           watch-cache, heartbeat-stream, two-site-commits, unfenced, bug; beyond: see Options.Beyond;
 //	                           drain: how long clients take to drain before a demotion; agent-grace: how long a guard
 //	                           waits for a new agent after one was killed; major: the major version that servers report
 //
@@ -105,7 +105,8 @@
 //	await-primary 30s          runs until a member accepts writes, at most that long
 //	stabilize                  runs until nothing was printed for 12 s, at most two minutes
 //	end-faults                 ends all faults, retires duplicates, starts stopped processes, reverts tags, requests and pause
-//	settle 90s                 runs until the cluster is healthy and no rolling restart is active; otherwise L1 is violated
+//	settle 90s                 runs until the cluster is healthy and no rolling restart is active; otherwise L1 is violated.
+//	                           After a Breach under "model beyond", it runs the commands that pgregent check prints.
 //
 // Commands that affect nodes
 //
@@ -205,6 +206,10 @@
 //	                           on its machine; kill-operator 3 after: when that step has taken effect
 //	await-operator             runs until it has ended; the output has a line "operator: STEP" for each step
 //	rejoin a                   after kill or stop: a removed member is readmitted to the embedded DCS, and started
+//	lose-machine a             a is turned off for good, and its data directory and state directory are lost
+//	replace-machine a          after that and remove-member: a new machine joins under its name
+//	restore-embedded-dcs       after back-up-dcs: all machines are turned off, pgregent dcs restore runs on the last leader,
+//	                           and it is started; the others rejoin when they are started
 //	via a                      from now on, the commands that affect the DCS use the one in a's configuration file
 //
 // Commands that affect the network

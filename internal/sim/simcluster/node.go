@@ -29,6 +29,7 @@ type Node struct {
 	guardCount       int      // number of guards started
 	bootCount        int
 	poweredOff       bool // the host lost power and has not rebooted
+	isLost           bool // the host is gone, and does not start until it is replaced
 	agentCount       int
 	disk             disk
 	upgrade          localUpgrade
@@ -170,6 +171,9 @@ const bootDuration = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
+	if n.isLost {
+		return
+	}
 	if err := n.checkBinding(); err != nil {
 		n.poweredOff = false
 		n.w.logf(n, "agent refuses to start: %v", err)

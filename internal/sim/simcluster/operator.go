@@ -206,14 +206,17 @@ const (
 
 func (s *Scenario) maintenanceCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
-		"remove-member":  removeMemberCommand,
-		"move-dcs":       moveDCSCommand,
-		"abort-move":     abortDCSMoveCommand,
-		"recover-dcs":    recoverDCSCommand,
-		"kill-operator":  killOperatorCommand,
-		"await-operator": awaitOperatorCommand,
-		"rejoin":         nodesCommand((*Node).rejoin),
-		"via":            func(a *arguments) { a.w.store = a.nextNode().configuredStore },
+		"remove-member":        removeMemberCommand,
+		"move-dcs":             moveDCSCommand,
+		"abort-move":           abortDCSMoveCommand,
+		"recover-dcs":          recoverDCSCommand,
+		"kill-operator":        killOperatorCommand,
+		"await-operator":       awaitOperatorCommand,
+		"rejoin":               nodesCommand((*Node).rejoin),
+		"lose-machine":         nodesCommand((*Node).loseMachine),
+		"replace-machine":      nodesCommand((*Node).replaceMachine),
+		"restore-embedded-dcs": func(a *arguments) { a.w.restoreEmbeddedDCS() },
+		"via":                  func(a *arguments) { a.w.store = a.nextNode().configuredStore },
 	}
 }
 

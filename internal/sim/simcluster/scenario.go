@@ -44,7 +44,11 @@ func (s *Scenario) Do(command string) (err error) {
 		}
 	}()
 	a := &arguments{w: s.w, remaining: strings.Fields(command)}
-	s.lookupCommand(a.next())(a)
+	do := s.lookupCommand(a.next())
+	if s.w != nil {
+		s.w.recordBreachByCommand(strings.Fields(command))
+	}
+	do(a)
 	abortUnlessValidUsage(!a.hasMore())
 	if s.w != nil {
 		s.w.updateRaft()
@@ -144,6 +148,12 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		}
 	}
 	abortUnlessValidUsage(len(s.w.nodes) > 0)
+	if opt.Unfenced {
+		s.w.recordBreach(BreachClocks)
+	}
+	if slices.ContainsFunc(s.w.nodes, (*Node).RunsPatroni) {
+		s.w.recordBreach(BreachPatroni)
+	}
 	if pki {
 		for _, n := range s.w.nodes {
 			abortUnlessValidUsage(!n.isPatroni)
@@ -192,6 +202,8 @@ func (s *Scenario) modelCommand(a *arguments) {
 			o.WatchCache = true
 		case k == "unfenced":
 			o.Unfenced, o.Bug = true, BugNoGuardDeadline
+		case k == "beyond":
+			o.Beyond = true
 		case k == "two-site-commits":
 			o.TwoSiteCommits = true
 		case k == "heartbeat-stream":
@@ -295,8 +307,13 @@ func (s *Scenario) endFaults(*arguments) {
 		n.stateDiskHungUntil, n.stateDiskDelay = 0, 0
 		n.pendingFailures, n.tags, n.postgresFault = nil, nil, 0
 		n.reloadTags()
-		if n.agent != nil && n.agent.stopRequested {
+		// Timers that were set by a wrong clock would keep their length, so that machine is rebooted.
+		hasWrongClock := w.currentBreach() == BreachClocks && n.clockRate != 1
+		if hasWrongClock || n.agent != nil && n.agent.stopRequested {
 			n.Kill()
+		}
+		if hasWrongClock {
+			n.setClockRate(1)
 		}
 		n.Start()
 	}

@@ -160,6 +160,8 @@ func (w *World) checkDurability(n *Node) {
 	case r == nil || n.disk.walTip.contains(r):
 	case w.recordExemptionIf(exemptForcedFailover, t.forcedCandidate == n), w.recordExemptionIf(exemptSynchronousModeOff, t.synchronousModeWasOff):
 		t.lastDurableCommit = r.commonAncestor(n.disk.walTip)
+	case w.isCommitLossPermitted(n, r):
+		t.lastDurableCommit = r.commonAncestor(n.disk.walTip)
 	case r.commonAncestor(n.disk.walTip) == nil:
 		w.reportViolation("I5", "%s accepts writes in a new cluster, although the commit at %s still exists", n.host,
 			formatPosition(r))

@@ -48,8 +48,11 @@ type Options struct {
 	MajorVersion int
 	// TwoSiteCommits makes it a violation to acknowledge a commit that exists in only one site.
 	TwoSiteCommits bool
-	// Unfenced disables the guard's deadline and allows any clock rate. Only I5 is checked, because it alone depends on neither.
+	// Unfenced disables the guard's deadline and allows any clock rate. Without Beyond, only I5 is checked.
 	Unfenced bool
+	// Beyond lets the scenario violate one assumption, once. From then on, the violations in the row of that Breach are not
+	// reported, and an operator follows the advice of pgregent check if the cluster does not recover by itself.
+	Beyond bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration
@@ -89,6 +92,7 @@ type World struct {
 	violations          []Violation
 	appliedExemptions   map[Exemption]bool
 	oracle              oracle
+	breach              breachState
 	writeHistory        writeHistory
 	sessionCount        int // of all DCSs, so that a session ID is unique among them
 	systemIDCount       uint64
@@ -265,6 +269,7 @@ func (w *World) chance(p float64) bool {
 
 // onStoreChanged checks a DCS change against the invariants and notifies the watchers.
 func (w *World) onStoreChanged(s *store, by *Node, before []dcs.Item) {
+	w.trackLostRecord()
 	w.checkDCSChange(s, by, before)
 	for _, n := range w.nodes {
 		if n.currentStore() == s {
