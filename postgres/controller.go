@@ -45,8 +45,9 @@ type Controller interface {
 	// the server does not respond.
 	Configure(ctx context.Context, s Settings, role Role, up Upstream) (ConfigureResult, error)
 
-	// Command returns the command that starts the server in the role, and creates or removes standby.signal
-	// accordingly. Configure must have been called first.
+	// Command returns the command that starts the server in the role. For a replica it creates standby.signal. For
+	// a primary it should leave the removal of that file to the guard (Command.Primary). Configure must have been
+	// called first.
 	//
 	// A directory that is set up for recovery (Control.Restore) can start only as a replica. Without an upstream it
 	// recovers as configured and pauses at its target until Promote ends the recovery there.

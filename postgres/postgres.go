@@ -253,6 +253,8 @@ type Command struct {
 	Env  []string
 	Dir  string
 	Log  string // file that standard output and error are appended to; empty: inherited from the guard
+	// Primary reports that standby.signal may still exist, and must be removed just before the start. The guard does that.
+	Primary bool
 }
 
 // Upstream is the server that a replica streams from.

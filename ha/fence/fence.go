@@ -10,7 +10,8 @@
 //     SIGQUIT to the postmaster, which terminates its sessions.
 //   - It starts or promotes a primary only in the open epoch and before its deadline. Epochs only increase, and a
 //     closed epoch never reopens.
-//   - It keeps standby.signal in the data directory, so that a manually started server is read-only.
+//   - It keeps standby.signal in the data directory, so that a manually started server is read-only. While a start
+//     as a primary or a promotion needs that file to be absent, a manual start fails if the controller is postgres/local.
 //   - It shortens the deadline when the wall clock jumps forward, because the machine may have been paused.
 //   - If the agent is killed and does not return, it shuts the primary down gracefully, closes the epoch and starts a
 //     program that releases the lease (Options.AwaitAgent).

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -206,7 +208,7 @@ func kill(t *testing.T, pid int, sig syscall.Signal) {
 func TestStandbySignalAtRest(t *testing.T) {
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
-	require.NoError(t, os.Remove(d.signal())) // as the agent does before a start as a primary
+	require.NoError(t, os.Remove(d.signal())) // as some controllers do before a start as a primary
 	_, err := g.Start(ctx(t), d.start(true, 2))
 	require.ErrorIs(t, err, fence.ErrNoEpoch)
 	require.FileExists(t, d.signal(), "after a refused start")
@@ -264,6 +266,137 @@ func TestStandbySignalAfterPromotion(t *testing.T) {
 	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
 	require.FileExists(t, d.signal())
 	require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
+}
+
+// includeStartBlock prepares the directory as the controller does.
+func (d *database) includeStartBlock() {
+	require.NoError(d.t, startblock.Install(d.data, 0o600))
+	path := filepath.Join(d.data, "postgresql.conf")
+	content, err := os.ReadFile(path)
+	require.NoError(d.t, err)
+	require.NoError(d.t, os.WriteFile(path, fmt.Appendf(content, "include_if_exists '%s'\n", startblock.File), 0o600))
+}
+
+// pgCtl runs pg_ctl in the data directory. A restart repeats the arguments of the last server.
+func (d *database) pgCtl(action string) error {
+	args := []string{"-D", d.data, "-l", d.log(), "-w", action}
+	if action == "start" {
+		args = append(args, "-o", strings.Join(d.args(), " "))
+	}
+	cmd := exec.Command(filepath.Join(d.bin, "pg_ctl"), args...)
+	cmd.Dir = d.data
+	d.t.Cleanup(func() { _ = fence.KillAll(d.data, "") })
+	return cmd.Run()
+}
+
+// A power failure while standby.signal is absent leaves a directory that only the guard can start (hazard A17).
+func TestInterruptedStart(t *testing.T) {
+	// recovery_end_command holds a promotion after PostgreSQL has removed standby.signal.
+	const holdPromotion = "recovery_end_command = 'sleep 600'\n"
+	promote := func(t *testing.T, d *database, g *fence.Guard) {
+		conn := d.connect("tcp")
+		require.NoError(t, g.AllowPromote(ctx(t), 1))
+		require.NoError(t, os.WriteFile(filepath.Join(d.data, "postgresql.auto.conf"), []byte(holdPromotion+"work_mem = 7MB\n"), 0o600))
+		value(t, conn, "select pg_reload_conf()::text")
+		require.Eventually(t, func() bool { return value(t, conn, "show work_mem") == "7MB" }, time.Minute, 2*time.Millisecond,
+			"the block must not prevent a reload")
+		require.Equal(t, "0", value(t, conn, "select count(*)::text from pg_file_settings where error is not null and name is null"))
+		value(t, conn, "select pg_promote(false)::text")
+		require.Eventually(t, func() bool { _, err := os.Stat(d.signal()); return err != nil }, time.Minute, 2*time.Millisecond)
+	}
+	for name, enterWindow := range map[string]func(*testing.T, *database, *fence.Guard){
+		"Start": func(t *testing.T, d *database, g *fence.Guard) {
+			// The postmaster waits for a writer of this file, after it has read its configuration and saved its arguments.
+			gate := filepath.Join(d.data, "pg_ident.conf")
+			require.NoError(t, os.Remove(gate))
+			require.NoError(t, syscall.Mkfifo(gate, 0o600))
+			_, err := g.Start(ctx(t), d.start(true, 1))
+			require.NoError(t, err)
+			require.Eventually(t, func() bool {
+				b, _ := os.ReadFile(filepath.Join(d.data, "postmaster.opts"))
+				return strings.HasSuffix(string(b), "\n")
+			}, time.Minute, 2*time.Millisecond)
+		},
+		"Promotion": func(t *testing.T, d *database, g *fence.Guard) {
+			_, err := g.Start(ctx(t), d.start(false, 0))
+			require.NoError(t, err)
+			promote(t, d, g)
+		},
+		"Adopted": func(t *testing.T, d *database, g *fence.Guard) {
+			require.NoError(t, d.pgCtl("start"))
+			pid, _ := fence.FindPostmaster(d.data)
+			require.NoError(t, g.Adopt(ctx(t), pid))
+			promote(t, d, g)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDatabase(t)
+			d.includeStartBlock()
+			g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
+			enterWindow(t, d, g)
+
+			s := state(t, g)
+			kill(t, s.PID, syscall.SIGSTOP) // It must not see the server's exit.
+			children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", s.Postmaster.PID))
+			require.NoError(t, err)
+			require.NoError(t, fence.KillAll(d.data, ""))
+			for child := range strings.FieldsSeq(string(children)) { // The process group of the startup process has the sleep.
+				pid, _ := strconv.Atoi(child)
+				_ = syscall.Kill(-pid, syscall.SIGKILL)
+			}
+			kill(t, s.PID, syscall.SIGKILL)
+			require.Eventually(t, func() bool { return running(d.data) == 0 && !fence.Alive(s.PID) }, time.Minute, 2*time.Millisecond)
+			_ = g.Close()
+			for _, name := range []string{"postmaster.pid", "pg_ident.conf", "postgresql.auto.conf", fmt.Sprintf("../.s.PGSQL.%d.lock", d.port)} {
+				require.NoError(t, os.Remove(filepath.Join(d.data, name))) // A lock file could name a process that is not reaped yet.
+			}
+			require.NoFileExists(t, d.signal())
+
+			for _, action := range []string{"start", "restart"} {
+				require.NoError(t, os.RemoveAll(d.log()))
+				require.Error(t, d.pgCtl(action), action)
+				log, err := os.ReadFile(d.log())
+				require.NoError(t, err)
+				require.Contains(t, string(log), "pgregent.start-by-agent-only", action)
+			}
+
+			// The next guard makes the directory that of a standby again.
+			g, _, _ = openFor(t, d.data, fence.Options{}, time.Hour)
+			require.NoError(t, d.pgCtl("start"))
+			require.Equal(t, "true", value(t, d.connect("tcp"), "select pg_is_in_recovery()::text"))
+			require.NoError(t, d.pgCtl("stop"))
+			_, err = g.Start(ctx(t), d.start(true, 1))
+			require.NoError(t, err)
+			_, err = d.connect("tcp").Exec(ctx(t), "create table guarded()")
+			require.NoError(t, err)
+			require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+			block, err := os.ReadFile(filepath.Join(d.data, startblock.File))
+			require.NoError(t, err)
+			require.Empty(t, block)
+		})
+	}
+}
+
+// A directory may have a start block that is not meant for its server: Patroni ignores one, and a clone copies one.
+func TestStaleStartBlockEnds(t *testing.T) {
+	d := newDatabase(t)
+	d.includeStartBlock()
+	requireNoBlock := func() {
+		t.Helper()
+		block, err := os.ReadFile(filepath.Join(d.data, startblock.File))
+		require.NoError(t, err)
+		require.Empty(t, block)
+	}
+	require.NoError(t, d.pgCtl("start"))
+	require.NoError(t, startblock.Begin(d.data, startblock.Inherited))
+	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
+	requireNoBlock()
+	require.NoError(t, d.pgCtl("stop"))
+
+	require.NoError(t, startblock.Begin(d.data, startblock.Inherited))
+	_, err := g.Start(ctx(t), d.start(false, 0))
+	require.NoError(t, err)
+	requireNoBlock()
 }
 
 // A slow archive_command delays the postmaster's exit but not the release of the lease (hazard A19).

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/startblock"
 )
 
 // FindPostmaster returns the running postmaster of a data directory, regardless of who started it. That is the process
@@ -207,6 +209,8 @@ func (g *guard) killProcessesOfPreviousGuard() error {
 	if pid, ok := FindPostmaster(g.dataDir); ok {
 		b, err := os.ReadFile(filepath.Join(g.stateDir, postmasterIDFileName))
 		if err != nil || string(b) == "" || string(b) != processIdentity(pid) {
+			// Patroni starts a server despite a start block, which would make reloads fail once the agent includes it again.
+			g.problems.standbySignal = errorText(startblock.EndUnlessFor(g.dataDir, startblock.WorkingDir(pid)))
 			return nil
 		}
 	}

@@ -104,8 +104,8 @@ func (g *guard) applyOptions(o Options) error {
 	return nil
 }
 
-// executeRequest executes a request. deferred means that the response is sent later, when the server has stopped or the
-// epoch is closed.
+// executeRequest executes a request. deferred means that the response is sent later, when the server has stopped, the
+// epoch is closed or manual starts are blocked.
 func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred bool) {
 	var err error
 	switch r.Op {
@@ -123,7 +123,14 @@ func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred boo
 	case opExtend:
 		err = g.extendDeadline(*r.Term)
 	case opPromote:
-		err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
+		if err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch)); err != nil {
+			break
+		}
+		go func(blocked <-chan struct{}) { // The promotion removes standby.signal, so it must wait for the start block.
+			<-blocked
+			g.completions <- func() { c.sendReply(reply{ID: r.ID}) }
+		}(g.manualStartsBlocked)
+		return reply{}, true
 	case opLeave:
 		c.announcedDisconnect = true
 	case opShutdown:

@@ -14,11 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/startblock"
 )
 
 // A stopped data directory contains standby.signal, so that a server started without the agent is read-only (hazard
 // A17). The guard writes the file once the server is up as a primary and no longer reads it, and removes it only for a
-// start as a primary.
+// start as a primary. PostgreSQL removes it in a promotion.
+//
+// Safety: a start block (package startblock) is durable before either removal, and ends only when standby.signal is durable
+// again. At any instant, and so after any power failure and in any snapshot, the directory has at least one of the two.
 
 const (
 	standbySignalName     = "standby.signal"
@@ -49,11 +53,21 @@ func pollUntil(ctx context.Context, interval time.Duration, cond func() bool) bo
 	}
 }
 
-// writeStandbySignalAsync writes standby.signal as soon as the server is up as a primary or has exited.
+// writeStandbySignalAsync blocks manual starts until the server is up as a primary or has exited, and then writes
+// standby.signal.
 func (g *guard) writeStandbySignalAsync() {
 	g.writingStandbySignal = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
+	via, blocked := startblock.Inherited, make(chan struct{})
+	if g.adoptedPostmaster != nil {
+		via = startblock.WorkingDir(pid)
+	}
+	g.manualStartsBlocked = blocked
 	go func() {
+		if !isReadyAsPrimary(dir, pid, old) {
+			_ = startblock.Begin(dir, via) // A full disk must not prevent a promotion that would otherwise succeed.
+		}
+		close(blocked)
 		pollUntil(serverCtx, primaryUpPollInterval, func() bool { return isReadyAsPrimary(dir, pid, old) })
 		err := writeStandbySignal(dir)
 		g.completions <- func() {
@@ -163,7 +177,7 @@ func (g *guard) onBecamePrimary() {
 	g.applyEffects(g.rules.PrimaryDetected(g.clock.Now()))
 }
 
-// writeStandbySignal durably creates standby.signal. It does nothing if dir is not a data directory.
+// writeStandbySignal durably creates standby.signal, and then ends the start block. It does nothing if dir is not a data directory.
 func writeStandbySignal(dir string) error {
 	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -176,10 +190,17 @@ func writeStandbySignal(dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close(), atomicfile.Sync(dir))
+	if err := errors.Join(f.Sync(), f.Close(), atomicfile.Sync(dir)); err != nil {
+		return err
+	}
+	return startblock.End(dir)
 }
 
+// removeStandbySignal blocks manual starts, and then durably removes standby.signal.
 func removeStandbySignal(dir string) error {
+	if err := startblock.Begin(dir, startblock.Inherited); err != nil {
+		return err
+	}
 	if err := os.Remove(filepath.Join(dir, standbySignalName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/pgregent/pgregent/internal/startblock"
 )
 
 // startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started
@@ -49,6 +51,8 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 		if err := removeStandbySignal(req.Dir); err != nil {
 			return 0, fmt.Errorf("remove standby.signal to start as primary: %w", err)
 		}
+	} else if err := startblock.End(req.Dir); err != nil { // A clone or rewind may have copied the source's block.
+		return 0, err
 	}
 	g.prepareFencingMechanisms()
 	g.previousPIDFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
@@ -80,7 +84,7 @@ func (g *guard) prepareFencingMechanisms() {
 	}
 }
 
-// forkPostmaster creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the
+// forkPostmaster creates the postmaster, which inherits only its log and the data directory. It receives SIGQUIT when the
 // guard dies, and then terminates its sessions. After SIGKILL, busy sessions would still complete and acknowledge their
 // commits (hazard A4). As the init process of a PID namespace it receives SIGKILL, and the kernel kills the rest.
 func (g *guard) forkPostmaster(req StartRequest) (int, error) {
@@ -89,6 +93,11 @@ func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 		return 0, err
 	}
 	defer func() { _ = null.Close() }()
+	dir, err := os.Open(filepath.Clean(req.Dir)) // becomes startblock.Inherited
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = dir.Close() }()
 	out := os.Stderr
 	if req.Log != "" {
 		if out, g.serverLogDone, err = startLogRelay(req.Log); err != nil {
@@ -97,7 +106,7 @@ func (g *guard) forkPostmaster(req StartRequest) (int, error) {
 		defer func() { _ = out.Close() }()
 	}
 	attr := &syscall.ProcAttr{
-		Dir: req.Dir, Env: req.Env, Files: []uintptr{null.Fd(), out.Fd(), out.Fd()},
+		Dir: req.Dir, Env: req.Env, Files: []uintptr{null.Fd(), out.Fd(), out.Fd(), dir.Fd()},
 		Sys: &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGQUIT},
 	}
 	if unguarded {

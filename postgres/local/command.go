@@ -81,7 +81,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if role == postgres.RoleReplica {
 		parameters = pgconf.RaiseToPrimaryValues(parameters, control.Settings)
 	}
-	if err := s.dir.SetStandbySignal(role == postgres.RoleReplica); err != nil {
+	if err := s.dir.SetStandbySignal(true); err != nil { // The guard removes it for a primary, once it has blocked manual starts.
 		return postgres.Command{}, err
 	}
 	if role == postgres.RoleReplica {
@@ -95,7 +95,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	s.serverLog.MarkServerStart(role)
 	return postgres.Command{Path: s.programs.Paths()["postgres"],
 		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,
-		Log: s.cfg.ServerLog}, nil
+		Log: s.cfg.ServerLog, Primary: role == postgres.RolePrimary}, nil
 }
 
 // upstreamHistoryTimeout limits how long a start waits for the history of the upstream.

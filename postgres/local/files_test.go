@@ -76,6 +76,8 @@ recovery_target_timeline = 'latest'
 recovery_target_xid = ''
 restore_command = 'exec /bin/sh pgregent_archive.sh restore %%f ''false'''
 
+include_if_exists 'pgregent.start.conf'
+
 include_if_exists 'postgresql.sync.conf'
 `, r.port, r.cfg.DataDir, r.cfg.PGPass)
 	if string(got) != want {
@@ -182,7 +184,10 @@ func TestCommandLine(t *testing.T) {
 	}
 	command, err = r.Command(t.Context(), postgres.RolePrimary)
 	r.must(err)
-	if !strings.Contains(strings.Join(command.Args, " "), "--max_connections=30 ") || fsutil.Exists(r.dir.Join("standby.signal")) {
-		t.Errorf("a primary is started with %v", command.Args)
+	if !strings.Contains(strings.Join(command.Args, " "), "--max_connections=30 ") || !command.Primary {
+		t.Errorf("a primary is started with %+v", command)
+	}
+	if !fsutil.Exists(r.dir.Join("standby.signal")) {
+		t.Error("standby.signal was removed before the guard has blocked manual starts")
 	}
 }

@@ -29,7 +29,7 @@ func testPrimaryStatus(t *testing.T, h Harness) {
 	}
 	n.startAndWait(postgres.RolePrimary, postgres.Upstream{})
 	if n.hasFile("standby.signal") {
-		t.Error("standby.signal exists after Command for a primary")
+		t.Error("standby.signal exists after a start as a primary")
 	}
 	n.prepareCluster()
 	checkPrimaryStatus(t, n)

@@ -32,6 +32,11 @@ type Server struct {
 func Start(t testing.TB, command postgres.Command) *Server {
 	t.Helper()
 	requireLinux(t)
+	if command.Primary {
+		if err := os.RemoveAll(filepath.Join(command.Dir, "standby.signal")); err != nil {
+			t.Fatal(err)
+		}
+	}
 	s := &Server{t: t, log: command.Log, exited: make(chan struct{})}
 	if s.log == "" {
 		s.log = filepath.Join(t.TempDir(), "server.log")

@@ -302,14 +302,12 @@ func (c *controller) Reload(context.Context) error {
 	return nil
 }
 
-func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
+func (c *controller) Command(context.Context, postgres.Role) (postgres.Command, error) {
 	c.a.checkSchedulerYielded("Controller.Command")
 	if c.n.disk.dataState != postgres.DataReady {
 		return postgres.Command{}, errNoData
 	}
-	if role == postgres.RoleReplica {
-		c.n.disk.writeStandbySignal(c.n.w)
-	}
+	c.n.disk.writeStandbySignal(c.n.w)
 	return postgres.Command{}, nil
 }
 

@@ -20,7 +20,8 @@
 // signal are events with their own delays, all within lease.FenceBound. A frozen postmaster handles no signals while
 // its sessions continue. A killed postmaster leaves its busy backends, which acknowledge their commits when they
 // finish. A guard kills those before it reports that no process is left, and a new guard first kills what the previous
-// one left. A data directory that is not in use has standby.signal, so a manually started server is a replica.
+// one left. A data directory that is not in use has standby.signal, so a manually started server is a replica. From a
+// start as a primary or a promotion until the guard has written that file again, a manual start fails.
 //
 // The DCS is external and always available, unless the cluster has the embedded DCS. That one needs a raft leader, and
 // therefore a majority of the machines. During a move there is a second DCS.

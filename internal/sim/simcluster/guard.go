@@ -55,7 +55,7 @@ func (n *Node) startGuard() {
 	}
 	n.killOrphanedBackends()
 	if n.pg.state == pgStopped {
-		n.disk.writeStandbySignal(n.w)
+		n.disk.endStartBlock(n.w)
 	}
 }
 
@@ -123,7 +123,7 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		case fencerules.WatchControlFile:
 			g.awaitedGeneration = g.serverGeneration
 		case fencerules.ServerGone:
-			n.disk.writeStandbySignal(n.w)
+			n.disk.endStartBlock(n.w)
 			g.rules.StandbySignalDone(g.serverGeneration, true)
 		case fencerules.EpochClosed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
@@ -145,7 +145,7 @@ func (g *guard) writeStandbySignal() {
 	}
 	g.postAfter(n.w.randomDuration(0, 20*time.Millisecond, 300*time.Millisecond), func() {
 		if n.pg.generation == gen {
-			n.disk.writeStandbySignal(n.w)
+			n.disk.endStartBlock(n.w)
 			n.pg.writingStandbySignal = false
 			g.rules.StandbySignalDone(gen, true)
 		}

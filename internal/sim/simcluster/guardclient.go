@@ -227,6 +227,7 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 			return err
 		}
 		n.w.checkPromote(n)
+		n.disk.hasStartBlock = n.disk.hasStartBlock || !n.pg.isPrimary
 		n.pg.launchedAsPrimary, n.pg.epoch = true, epoch
 		return nil
 	})

@@ -57,6 +57,7 @@ type disk struct {
 	rejectsClients     bool   // pg_hba.conf rejects clients
 	syncCommit         string // synchronous_commit; it is only reported, and commits wait regardless
 	standbySignal      bool   // standby.signal exists, so any start yields a replica
+	hasStartBlock      bool   // a manual start fails; see package startblock
 	upstream           string // primary_conninfo in its configuration
 	newestTimeline     wal.Timeline
 	checkpointTimeline wal.Timeline // timeline of the latest checkpoint in pg_control
@@ -153,6 +154,7 @@ func (n *Node) pgStart(s startParams, done func(error)) {
 	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.hasBackupLabel && !s.asPrimary)
 	n.disk.cleanlyShutDown, n.disk.hasBackupLabel, n.disk.standbySignal, n.disk.upstream, n.lastExitErr =
 		false, false, !s.asPrimary, s.upstream, nil
+	n.disk.hasStartBlock = s.asPrimary && s.parentGuard != nil // Patroni's configuration does not include the block.
 	if s.parentGuard != nil {
 		s.parentGuard.onPostmasterStarted(gen, s)
 	}
@@ -276,6 +278,12 @@ func (d *disk) writeStandbySignal(w *World) {
 	if d.dataState == postgres.DataReady && !w.hasBug(BugNoStandbySignal) {
 		d.standbySignal = true
 	}
+}
+
+// endStartBlock writes standby.signal and then allows manual starts again, as the guard does.
+func (d *disk) endStartBlock(w *World) {
+	d.writeStandbySignal(w)
+	d.hasStartBlock = false
 }
 
 // pgStop requests a fast shutdown, and calls done when the server has exited for any reason.

@@ -81,6 +81,9 @@ func (n *Node) StartByHand() bool {
 	if n.isPatroni || n.pg.state != pgStopped || len(n.orphanedBackends) > 0 || n.disk.dataState != postgres.DataReady {
 		return false
 	}
+	if n.disk.hasStartBlock {
+		return false
+	}
 	s := startParams{asPrimary: !n.disk.standbySignal}
 	if !s.asPrimary {
 		s.upstream = n.disk.upstream

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -147,7 +148,7 @@ func (b *Bootstrapper) recoverBackupAsNewCluster(ctx context.Context, m postgres
 	}
 	// Remove the files that describe the original cluster's settings. The new cluster has its own dynamic
 	// configuration, and this server never ran with the old settings.
-	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
+	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts", startblock.File} {
 		if err := atomicfile.Remove(b.dir.Join(name)); err != nil {
 			return err
 		}

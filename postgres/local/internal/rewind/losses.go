@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -40,7 +41,7 @@ type lostFile struct {
 var transientPaths = []string{
 	"pg_wal", "pg_dynshmem", "pg_logical", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat",
 	"pg_stat_tmp", "pg_subtrans", "postmaster.pid", "postmaster.opts", "standby.signal", "current_logfiles",
-	"backup_label.old", "backup_manifest", "tablespace_map.old",
+	"backup_label.old", "backup_manifest", "tablespace_map.old", startblock.File,
 }
 
 // These queries need only the privileges that pg_rewind needs.

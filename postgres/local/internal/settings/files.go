@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/diskwait"
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -21,6 +22,7 @@ import (
 type postgresqlConfInputs struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths
+	startBlock           string // path of startblock.File; empty in a dry run
 }
 
 // renderConf renders postgresql.conf.
@@ -43,6 +45,9 @@ func (m *Manager) renderConf(f postgresqlConfInputs) string {
 		for _, name := range slices.Sorted(maps.Keys(f.recovery)) {
 			write(name, f.recovery[name])
 		}
+	}
+	if f.startBlock != "" {
+		fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", pgconf.Escape(f.startBlock))
 	}
 	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
 	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncStandbysFileName())
@@ -136,7 +141,7 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 // ensureBaseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
 // on. Files that a clone has only as .backup copies are restored first.
 func (m *Manager) ensureBaseConfig() error {
-	if err := m.dir.RestoreConfigFiles(); err != nil {
+	if err := errors.Join(m.dir.RestoreConfigFiles(), startblock.Install(m.dir.Path, m.dir.FileMode())); err != nil {
 		return err
 	}
 	// Without this file, the server would log its absence at every reload.

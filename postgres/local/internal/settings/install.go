@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -126,7 +127,10 @@ func (m *Manager) installFiles(c *configureCall, p configItems) (changed bool, e
 		changed = changed || written
 		err = errors.Join(err, e)
 	}
-	f := postgresqlConfInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
+	f := postgresqlConfInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots), startBlock: startblock.File}
+	if m.dir.ConfigDir != m.dir.Path {
+		f.startBlock = m.dir.Join(startblock.File)
+	}
 	if c.settings.RejectClients {
 		p = p.withValuesFrom(configItems{itemHBA: m.restrictHBAToOwnAccounts(p[itemHBA])}, itemHBA)
 	}
