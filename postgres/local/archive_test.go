@@ -128,3 +128,31 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	require.Empty(t, missing)
 	b.proc.Stop(syscall.SIGINT)
 }
+
+// TestTwoPromotionsFromOneSegment checks that archiving continues although the archive rejects the second partial segment of
+// the same name (hazard B12). The command is in a file that pgregent does not manage.
+func TestTwoPromotionsFromOneSegment(t *testing.T) {
+	archive := t.TempDir()
+	a := newRig(t, "15", nil).primary()
+	b := newRig(t, "15", nil)
+	b.must(b.Clone(t.Context(), a.source(), nil))
+	s := b.settings()
+	s.Parameters["archive_mode"] = "on"
+	command := "archive_command = 'test ! -f " + archive + "/%f && cp %p " + archive + "/%f'\n"
+	b.must(os.WriteFile(b.dir.BaseConfigFile(), []byte(command), 0o600))
+	b.start(postgres.RoleReplica, s, a.asUpstream())
+	a.sql("CREATE TABLE public.u ()")
+	b.waitRows(a)
+	partial := filepath.Join(archive, a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")+".partial")
+	b.must(os.WriteFile(partial, []byte("of an earlier promotion"), 0o600))
+
+	b.must(b.Promote(t.Context(), ""))
+	b.eventually("the partial segment is skipped", func() bool {
+		b.Observe(t.Context())
+		return fsutil.Exists(b.dir.Join("pg_wal", "archive_status", filepath.Base(partial)+".done"))
+	})
+	require.Equal(t, filepath.Base(partial), b.sql("SELECT last_failed_wal FROM pg_stat_archiver"))
+	own := b.sql("SELECT pg_walfile_name(pg_switch_wal())")
+	b.eventually("the new timeline is archived", func() bool { return fsutil.Exists(filepath.Join(archive, own)) })
+	b.checkFile(partial, "of an earlier promotion", 0o600)
+}

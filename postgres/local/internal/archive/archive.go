@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
@@ -35,6 +36,7 @@ type Archiver struct {
 	log      *slog.Logger
 
 	listingInProgress atomic.Bool // archive_status is being read
+	checkingPartial   atomic.Bool // skipRejectedPartial is running
 	survey            foreignTimelineSearch
 	restoreWatch      restoreWatch
 
@@ -114,6 +116,7 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 
 // FirstUnarchivedLSN returns the start of the first segment that awaits archiving, at most that of the segment
 // containing end. end must be queried first: a segment is marked ready before the server reports a position beyond it.
+// If the archiver's next file is a partial segment, it also starts skipRejectedPartial in the background.
 func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
 	if !a.listingInProgress.CompareAndSwap(false, true) {
@@ -123,11 +126,18 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 		defer a.listingInProgress.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
+		next := "" // The archiver takes history files first, and the others in the order of their names.
 		for _, e := range entries {
 			file, waits := strings.CutSuffix(e.Name(), readySuffix)
+			if waits && (next == "" || strings.HasSuffix(file, ".history")) {
+				next = file
+			}
 			if _, start, err := wal.ParseSegmentName(file, size); err == nil && waits {
 				first = min(first, start)
 			}
+		}
+		if strings.HasSuffix(next, ".partial") && a.checkingPartial.CompareAndSwap(false, true) {
+			go a.skipRejectedPartial(context.WithoutCancel(ctx), next)
 		}
 		failed = err
 		return first
@@ -136,6 +146,24 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 		return 0, context.Cause(ctx)
 	}
 	return first, failed
+}
+
+// skipRejectedPartial marks a partial segment as archived if PostgreSQL has failed to archive it. Two promotions from one segment
+// create different files with this name, and an archive that rejects the second would never get any later WAL (hazard B12).
+// Skipping is harmless whatever the cause: no recovery reads the file, because the new timeline begins with the same WAL.
+func (a *Archiver) skipRejectedPartial(ctx context.Context, file string) {
+	defer a.checkingPartial.Store(false)
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	conn, err := a.client.ConnectLocal(ctx, nil)
+	if err != nil {
+		return
+	}
+	defer pgsql.Close(conn)
+	rejected, err := pgsql.QueryText(ctx, conn, "SELECT coalesce(last_failed_wal, '') FROM pg_stat_archiver")
+	if err == nil && rejected == file && a.setArchiveStatus(file, readySuffix, doneSuffix) == nil {
+		a.log.InfoContext(ctx, "skipped a partial WAL segment that the archive has rejected", "file", file)
+	}
 }
 
 // ArchiveInheritedWAL implements local.Server.ArchiveInheritedWAL, which documents it.
