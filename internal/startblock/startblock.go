@@ -1,5 +1,5 @@
 // Package startblock makes a manual start of PostgreSQL fail while standby.signal cannot make it read-only: during a start as
-// a primary, and during a promotion (hazard A17).
+// a primary, a promotion, and the crash recovery before a rewind (hazard A17).
 //
 // postgresql.conf includes File, which is normally empty. During a block, File includes another empty file by a path in /proc
 // that resolves only for the guard's server. That server starts and reloads as usual, and any other exits when it reads its
@@ -26,7 +26,7 @@ const (
 	// Inherited is the path of the data directory for a server that has inherited it as descriptor 3.
 	Inherited = "/proc/self/fd/3"
 
-	explanation = "# pgregent was interrupted while it made this server a primary. Another member may be the primary now.\n" +
+	explanation = "# pgregent was interrupted while standby.signal was absent. Another member may be the primary now.\n" +
 		"# Start pgregent. To start the server manually as a standby, create standby.signal and then empty this file.\n"
 )
 

@@ -68,6 +68,21 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	}
 }
 
+// TestNoManualStartDuringCrashRecovery checks that no other server can read the configuration while the crash recovery before a
+// rewind needs standby.signal to be absent (hazard A17).
+func TestNoManualStartDuringCrashRecovery(t *testing.T) {
+	wrapper := filepath.Join(t.TempDir(), "postgres")
+	program := filepath.Join(postgrestest.BinDir(t, "15"), "postgres")
+	script := "#!/bin/sh\n[ \"$1\" != --single ] || " + program + ` -C port -D "$3" >"$0.out" 2>&1 3<&-` + "\nexec " + program + ` "$@"`
+	require.NoError(t, os.WriteFile(wrapper, []byte(script), 0o700))
+	a, b, _, _ := divergeWithUnarchivedWAL(t, func(c *Config) { c.BinNames["postgres"] = wrapper })
+	a.must(a.Rewind(t.Context(), b.source(), nil))
+	out, err := os.ReadFile(wrapper + ".out")
+	a.must(err)
+	require.Contains(t, string(out), "pgregent.start-by-agent-only")
+	a.checkFile(a.dir.Join("pgregent.start.conf"), "", 0o600)
+}
+
 // TestStalledRewind checks that neither an archive command nor pg_rewind can make a rewind wait forever.
 //
 //make:ci

@@ -64,6 +64,7 @@ type Invocation struct {
 	Env           []string
 	Dir           string // working directory; by default /
 	Stdin         string
+	Files         []*os.File        // inherited as descriptors 3 and up
 	InheritLocale bool              // inherit the locale, so messages may be translated
 	IsUserProgram bool              // a user's program: it gets the environment from userScriptEnv
 	EchoOutput    bool              // copy its output to the agent's standard error, as for callbacks
@@ -93,7 +94,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	if t.IsUserProgram {
 		cmd.Env = append(userScriptEnv(os.Environ()), t.Env...)
 	}
-	cmd.Dir = cmp.Or(t.Dir, "/")
+	cmd.Dir, cmd.ExtraFiles = cmp.Or(t.Dir, "/"), t.Files
 	if t.Stdin != "" {
 		cmd.Stdin = strings.NewReader(t.Stdin)
 	}

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
@@ -273,7 +274,10 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 	if !hasCrashed(c) {
 		return nil
 	}
-	// Single-user mode refuses to run with standby.signal.
+	// Single-user mode refuses to run with standby.signal. Another member is the primary, so block manual starts meanwhile.
+	if err := startblock.Begin(r.dir.Path, startblock.Inherited); err != nil {
+		return err
+	}
 	if err := r.dir.SetStandbySignal(false); err != nil {
 		return err
 	}
@@ -285,7 +289,10 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 			err = errors.Join(err, r.dir.WriteMarker(datadir.RewindMarker, "crash recovery ended early"))
 		}
 	}
-	return errors.Join(err, r.dir.SetStandbySignal(true))
+	if signalErr := r.dir.SetStandbySignal(true); signalErr != nil {
+		return errors.Join(err, signalErr)
+	}
+	return errors.Join(err, startblock.End(r.dir.Path))
 }
 
 // runRewind runs pg_rewind on a directory that was shut down cleanly.
@@ -418,7 +425,12 @@ func (r *Rewinder) recoverSingleUser(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args, Env: env}); err != nil {
+	dir, err := os.Open(r.dir.Path) // becomes startblock.Inherited
+	if err != nil {
+		return err
+	}
+	defer func() { _ = dir.Close() }()
+	if _, err := r.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: args, Env: env, Files: []*os.File{dir}}); err != nil {
 		return fmt.Errorf("crash recovery before the rewind: %w", err)
 	}
 	return nil
