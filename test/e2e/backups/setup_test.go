@@ -202,6 +202,18 @@ func TestRestoreLostCluster(t *testing.T) {
 	}), status.Defects)
 }
 
+// TestBackupAndRestore restores a lost cluster from its first backup and the WAL that it has archived since.
+//
+//make:ci
+func TestBackupAndRestore(t *testing.T) {
+	c, keyFile := initWithBackups(t)
+	c.awaitBackups("a backup is complete", func(s backup.Status) bool { return len(s.Backups) > 0 })
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
+	switchAndAwaitArchive(t, c.Members[0])
+	c.Members[0].Kill()
+	c.Init("new1", "--restore", c.repository, "--key-file", keyFile).AwaitValue("SELECT sum(id) FROM orders", "1")
+}
+
 func TestRestoreLostClusterToTime(t *testing.T) {
 	c, keyFile := initWithBackups(t)
 	pg1 := c.Members[0]

@@ -52,14 +52,32 @@ func TestPrivilegedProxyUnderFaults(t *testing.T) {
 		b.inject(f, cuts)
 		slowest = max(slowest, b.checkSessions(began))
 	}
+	t.Logf("%d faults; the longest time on a former leader was %v", count, slowest.Round(time.Millisecond))
+	b.requireNoLostCommits()
+}
 
+// TestPrivilegedProxyFollowsFailover checks that the clients of the proxy continue on the next leader.
+//
+//make:ci
+func TestPrivilegedProxyFollowsFailover(t *testing.T) {
+	b := newTestbed(t)
+	b.recover() // A failover needs synchronous standbys.
+	b.leader.Kill()
+	b.awaitSuccessor()
+	b.leader = b.observer.latest().holder
+	b.load.awaitCommits(t)
+	b.requireNoLostCommits()
+}
+
+// requireNoLostCommits stops the load, and checks that the leader has all acknowledged commits.
+func (b *testbed) requireNoLostCommits() {
+	b.t.Helper()
 	acknowledged := b.load.stop()
 	var lost int
-	require.NoError(t, b.queryLeader("SELECT count(*) FROM (SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM commits) AS lost",
+	require.NoError(b.t, b.queryLeader("SELECT count(*) FROM (SELECT unnest($1::bigint[]) EXCEPT SELECT id FROM commits) AS lost",
 		&lost, acknowledged))
-	t.Logf("%d faults, %d acknowledged commits, %d lost; the longest time on a former leader was %v", count, len(acknowledged), lost,
-		slowest.Round(time.Millisecond))
-	require.Zero(t, lost, "acknowledged commits were lost")
+	b.t.Logf("%d acknowledged commits, %d lost", len(acknowledged), lost)
+	require.Zero(b.t, lost, "acknowledged commits were lost")
 }
 
 // drawCuts returns the partitions between the proxy and up to two members.
