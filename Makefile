@@ -118,6 +118,11 @@ bench-clients: ## as root, compare pgregent proxy with HAProxy: recovery of real
 	@.ci/deps drivers
 	@eval "$$(.ci/env)"; PGREGENT_REQUIRE=1 go test ./test/bench/clients -v -timeout 0 -benchtime 1x -bench . $(BENCH)
 
+.PHONY: bench-rest
+bench-rest: ## compare the throughput and latency of the REST API with Patroni's
+	@.ci/deps all
+	@eval "$$(.ci/env)"; PGREGENT_REQUIRE=1 go test ./test/e2e/operate -v -run '^$$' -benchtime 1x -bench REST $(BENCH)
+
 .PHONY: bench-build
 bench-build: build
 	@.ci/deps all

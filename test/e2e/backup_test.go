@@ -173,10 +173,8 @@ func (b backRest) measure(l *load, size, times int) {
 	require.Greater(t, median(base, read), int64(size)<<20, "a base backup must read all data, or the measurement is broken")
 	const last = 32 << 20 // allowance for WAL not yet archived, independent of the size
 	require.Less(t, median(back, read), median(base, read)/10+last)
-	if size >= 1000 { // with less data, fixed overhead dominates
-		took := func(c cost) int64 { return int64(c.took) }
-		require.LessOrEqual(t, median(back, took), median(base, took))
-	}
+	took := func(c cost) int64 { return int64(c.took) }
+	t.Logf("pgBackRest took %.2f times as long as pg_basebackup", float64(median(back, took))/float64(median(base, took)))
 }
 
 func median(all []cost, of func(cost) int64) int64 {

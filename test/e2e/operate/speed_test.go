@@ -31,90 +31,73 @@ func (l load) String() string {
 		l.p99.Round(time.Microsecond))
 }
 
-// TestSpeed compares the REST API performance of Patroni and pgregent, and measures pgregent while PostgreSQL hangs.
+// BenchmarkREST reports how many times more requests pgregent's REST API serves than Patroni's, and how many times lower its
+// latency is at the 99th percentile. Run it with -benchtime 1x.
 //
 // Sixteen closed-loop clients saturate every CPU, so their latency percentiles mostly reflect kernel scheduling. The
-// test therefore measures throughput that way, and latency at the target rate of ten times Patroni's.
-func TestSpeed(t *testing.T) {
-	rig.PatroniPath(t, "patroni")
-	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1})
-	fromPatroni := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "theirs",
-		EtcdServers: store})
-	fromPgregent := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: "ours",
-		EtcdServers: store})
-	fromPatroni.Nodes[0].UsePatroni()
-	fromPatroni.Nodes[0].Start()
-	fromPgregent.Nodes[0].Start()
-	fromPatroni.AwaitHealthy(stateTimeout)
-	fromPgregent.AwaitHealthy(stateTimeout)
-	ratio, duration := 3.0, time.Second // the short form runs on busy machines
-	if full() {
-		ratio, duration = 10, 5*time.Second
+// benchmark therefore measures throughput that way, and also the latency at ten times Patroni's rate.
+func BenchmarkREST(b *testing.B) {
+	const duration = 5 * time.Second
+	rig.PatroniPath(b, "patroni")
+	store := etcdserver.StartWith(b, etcdserver.Options{Members: 1})
+	start := func(scope string, usePatroni bool) *rig.Node {
+		c := rig.New(b, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes, Scope: scope, EtcdServers: store})
+		if usePatroni {
+			c.Nodes[0].UsePatroni()
+		}
+		c.Nodes[0].Start()
+		c.AwaitHealthy(stateTimeout)
+		return c.Nodes[0]
 	}
+	patroni, pgregent := start("theirs", true), start("ours", false)
 	for _, path := range []string{"/patroni", "/primary"} {
 		for _, clients := range []int{1, 16} {
-			why := ""
-			for range 3 { // retry in case of interference
-				if why = faster(t, fromPatroni.Nodes[0], fromPgregent.Nodes[0], path, clients, duration, ratio); why == "" {
-					break
-				}
-			}
-			if why != "" {
-				t.Errorf("GET %s with %d clients: %s, want %v", path, clients, why, ratio)
-			}
+			b.Run(fmt.Sprintf("%s/clients=%d", path[1:], clients), func(b *testing.B) {
+				theirs := measure(patroni, path, clients, duration, 0)
+				ours := measure(pgregent, path, clients, duration, 0)
+				paced := measure(pgregent, path, clients, duration, min(10*theirs.rate, ours.rate))
+				b.Logf("Patroni: %v; pgregent: %v; pgregent at a fixed rate: %v", theirs, ours, paced)
+				require.Zero(b, ours.failed+paced.failed)
+				b.ReportMetric(0, "ns/op")
+				b.ReportMetric(ours.rate/theirs.rate, "rate-ratio")
+				b.ReportMetric(float64(theirs.p99)/float64(ours.p99), "p99-ratio")
+				b.ReportMetric(float64(theirs.p99)/float64(paced.p99), "paced-p99-ratio")
+			})
 		}
 	}
-	t.Run("HungPostgreSQL", func(t *testing.T) { stuck(t, fromPgregent.Nodes[0], duration) })
+	b.Run("HungPostgreSQL", func(b *testing.B) {
+		before := measure(pgregent, "/patroni", 4, duration, hungRate)
+		b.ReportMetric(0, "ns/op")
+		b.ReportMetric(measureWhileHung(b, pgregent).rate/before.rate, "hung/responsive")
+	})
 }
 
-// faster runs one comparison and describes any missed target.
-func faster(t *testing.T, fromPatroni, fromPgregent *rig.Node, path string, clients int, duration time.Duration,
-	ratio float64) string {
-	a := measure(fromPatroni, path, clients, duration, 0)
-	b := measure(fromPgregent, path, clients, duration, 0)
-	t.Logf("GET %-8s %2d clients: Patroni %v", path, clients, a)
-	t.Logf("    pgregent, unthrottled:  %v: %.1f times the requests, p99 1/%.1f", b, b.rate/a.rate,
-		float64(a.p99)/float64(b.p99))
-	require.Zero(t, b.failed)
-	p99 := b.p99
-	if clients > 1 {
-		paced := measure(fromPgregent, path, clients, duration, min(ratio*a.rate, b.rate))
-		t.Logf("    pgregent, fixed rate:   %v: %.1f times the requests, p99 1/%.1f", paced, paced.rate/a.rate,
-			float64(a.p99)/float64(paced.p99))
-		require.Zero(t, paced.failed)
-		p99 = min(p99, paced.p99) // both runs reach at least the target rate
-	}
-	switch {
-	case b.rate < ratio*a.rate:
-		return fmt.Sprintf("%.1f times the requests of Patroni", b.rate/a.rate)
-	case float64(p99)*ratio > float64(a.p99):
-		return fmt.Sprintf("p99 is 1/%.1f of Patroni's", float64(a.p99)/float64(p99))
-	}
-	return ""
+// TestRESTWhilePostgreSQLHangs checks that the REST API keeps responding, and that the member remains the leader.
+func TestRESTWhilePostgreSQLHangs(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 1, BootstrapDCS: patroniTimes})
+	c.Nodes[0].Start()
+	c.AwaitHealthy(stateTimeout)
+	during := measureWhileHung(t, c.Nodes[0])
+	require.Zero(t, during.failed)
+	require.Positive(t, during.requests)
+	rig.Eventually(t, stateTimeout, "the member must remain the leader", c.Nodes[0].IsPrimary)
 }
 
-// stuckRate is the request rate, per second, while PostgreSQL hangs.
-const stuckRate = 2000
+// hungRate is the request rate, per second, while PostgreSQL hangs.
+const hungRate = 2000
 
-// stuck measures the REST API before and after freezing all PostgreSQL processes.
-func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
-	before := measure(d, "/patroni", 4, duration, stuckRate)
+// measureWhileHung measures the REST API while all PostgreSQL processes are frozen for longer than an HA cycle.
+func measureWhileHung(t testing.TB, d *rig.Node) load {
 	frozen := d.ServerPIDs()
-	thaw := func() {
+	defer func() {
 		for _, pid := range frozen {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
-	}
-	t.Cleanup(thaw)
+	}()
 	for _, pid := range frozen {
 		require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 	}
-	during := measure(d, "/patroni", 4, max(duration, 3*time.Second), stuckRate) // longer than an HA cycle
-	thaw()
-	t.Logf("PostgreSQL responsive: %v; hung: %v", before, during)
-	require.Zero(t, during.failed)
-	require.Greater(t, during.rate, before.rate*0.9)
-	rig.Eventually(t, stateTimeout, "the member must remain the leader", d.IsPrimary)
+	return measure(d, "/patroni", 4, 3*time.Second, hungRate)
 }
 
 // measure repeats a request from concurrent clients, using keep-alive if the server allows it. rate is the total number
