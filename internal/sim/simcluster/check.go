@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
 )
 
 // Violation is a violation of an invariant.
@@ -127,6 +128,7 @@ type inFlightLeaseStep struct {
 	simTime        time.Duration
 	observation    leaseObservation // what the sender knew about the record
 	crashedWALTip  *walRecord       // see agent.crashedWALTip
+	noFailover     []string         // see agent.noFailoverAtDecision
 }
 
 func (w *World) reportViolation(id, format string, args ...any) {
@@ -302,6 +304,7 @@ func (w *World) newInFlightLeaseStep(a *agent, txn dcs.Txn) *inFlightLeaseStep {
 			return &inFlightLeaseStep{sender: a.n, sentAt: a.store.lastRenewalSentAt, senderClock: a.n.clock(),
 				simTime: w.now, record: r, observation: a.store.leaseObservation, crashedWALTip: a.crashedWALTip(),
 				isWriteBack:    r.IsRestored() && w.oracle.writeOrder[recordIDOf(r)] != 0,
+				noFailover:     a.noFailoverAtDecision,
 				hadNoOpenEpoch: a.n.guard == nil || !a.n.guard.hasOpenEpoch()}
 		}
 	}
@@ -438,7 +441,7 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 	waited := s.observation.wasObserved && s.observation.version == was.Version &&
 		now-s.observation.firstSeenAt >= time.Duration(old.TTL)
 	if known {
-		w.checkHandover(s.sender, before, old, waited && now-s.observation.firstSeenAt > 2*time.Duration(old.TTL))
+		w.checkHandover(s, before, old, waited && now-s.observation.firstSeenAt > 2*time.Duration(old.TTL))
 	}
 	switch {
 	case known && old.State == lease.StateReleased:
@@ -473,9 +476,10 @@ func (w *World) checkAcquire(s *inFlightLeaseStep, before dcs.Snapshot, old leas
 }
 
 // checkHandover checks I15: after a clean shutdown that recorded the end of the WAL, no member with less WAL acquires
-// the lease while the previous leader could resume. overdue reports whether n has seen the release for more than twice
-// the ttl.
-func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, overdue bool) {
+// the lease while the previous leader could resume. overdue reports whether the candidate has seen the release for more
+// than twice the ttl.
+func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lease.Record, overdue bool) {
+	n := s.sender
 	metadata, _ := cluster.ParseLeaseMetadata(old.Metadata)
 	end, last := metadata.End, w.holderOf(old)
 	if old.State != lease.StateReleased || last == nil || last == n || n.disk.walTip == nil || n.disk.walTip.lsn >= end.LSN {
@@ -495,7 +499,7 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
 		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
 	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
-	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || last.tags.NoFailover() || overdue && cannotAct
+	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || slices.Contains(s.noFailover, last.name) || overdue && cannotAct
 
 	switch {
 	case w.recordExemptionIf(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
@@ -506,6 +510,24 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record, ov
 		w.reportViolation("I15", "%s takes over at %s although %s is available and its WAL ends at %v", n.host,
 			formatPosition(n.disk.walTip), old.Holder, end)
 	}
+}
+
+// membersTaggedNoFailover returns the members that have the tag nofailover for a candidate that decides now: in their
+// configuration, or in a response that is recent enough for an election. Tags are not part of the lease record, so an
+// acquisition cannot be conditional on them.
+func (w *World) membersTaggedNoFailover(responses []policy.Peer) (names []string) {
+	const maxResponseAge = 2 * time.Second
+	for _, n := range w.nodes {
+		if n.tags.NoFailover() {
+			names = append(names, n.name)
+		}
+	}
+	for _, p := range responses {
+		if p.Reachable && p.Age <= maxResponseAge && p.Tags.NoFailover() {
+			names = append(names, p.Name)
+		}
+	}
+	return names
 }
 
 // holderOf returns the node whose guard wrote a lease record, or nil if it has been retired.

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -170,8 +172,9 @@ func (w *World) onCloneFinished(n, src *Node) {
 }
 
 // checkNoSpuriousFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and
-// time is left. A primary that rejects connections because its disk is full is not healthy.
-func (w *World) checkNoSpuriousFence(a *agent, why string) {
+// time is left. A primary that rejects connections because its disk is full is not healthy. Nor is one that has not shut
+// down for a handover while its disk has failed. task is what the agent is doing.
+func (w *World) checkNoSpuriousFence(a *agent, task policy.Task, why string) {
 	n, g := a.n, a.guard
 	if !n.Writable() || g.dead || !g.hasOpenEpoch() {
 		return
@@ -189,8 +192,11 @@ func (w *World) checkNoSpuriousFence(a *agent, why string) {
 	}
 	guardWasFrozen := g.frozenUntil > 0 && w.now-g.frozenUntil < 10*time.Second
 	diskIsFull := n.postgresFault == faultDiskFull && !n.acceptsConnections()
+	diskHasFailed := len(a.stateWriteStarts) > 0 && n.clock()-a.stateWriteStarts[0] >= diskwait.Timeout
+	shutdownIsOverdue := task.Kind == policy.TaskDemote && task.For > 10*time.Second
 	switch {
 	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
+	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && shutdownIsOverdue):
 	case w.recordExemptionIf(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
 	case w.recordExemptionIf(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
 	case w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):

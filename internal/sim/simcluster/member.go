@@ -45,6 +45,9 @@ type agent struct {
 	loop                   *coroutine    // runs the HA loop
 	lastWake               time.Duration // of the last decision
 	readsAtReplaceDecision int           // the number of DCS reads when it first decided to replace its data, or -1
+
+	noFailoverAtDecision []string        // the members that had the tag nofailover when it last decided to acquire the lease
+	stateWriteStarts     []time.Duration // when the delayed writes to the state directory began that have not returned, on its clock
 }
 
 func (n *Node) startAgent() {
@@ -158,8 +161,11 @@ func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 		a.w.logf(a.n, "%s%s", d.Reason, a.w.detailSuffix(d.Detail))
 	}
 	for _, act := range d.Actions {
-		if f, ok := act.(policy.Fence); ok {
-			a.w.checkNoSpuriousFence(a, f.Why)
+		switch act := act.(type) {
+		case policy.Fence:
+			a.w.checkNoSpuriousFence(a, v.Task, act.Why)
+		case policy.Acquire:
+			a.noFailoverAtDecision = a.w.membersTaggedNoFailover(v.Peers)
 		}
 	}
 	return d

@@ -22,7 +22,9 @@ func (f stateFiles) Save(ctx context.Context, name string, b []byte) error {
 	n, a := f.n, f.n.agent
 	if delay := max(n.stateDiskHungUntil-n.w.now, n.stateDiskDelay); delay > 0 {
 		defer a.checkLoopNotBlockedByDisk(noTimeout)()
+		a.stateWriteStarts = append(a.stateWriteStarts, n.clock())
 		_ = a.host.sleep(context.Background(), delay)
+		a.stateWriteStarts = a.stateWriteStarts[1:]
 	}
 	return dataFiles{f}.Save(ctx, name, b)
 }
