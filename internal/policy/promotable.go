@@ -310,7 +310,9 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	if why := whyMayLackCommits(v, c, v.Self.Name, s.Branch.End.LSN); why.Applies() && !isForcedTakeover(v, c) {
 		return why
 	}
-	if isNamed || isExemptFromDefaultMaxLag(v, c, v.Self.Name, s.Branch.End) {
+	// Safety: the last primary cannot lag behind itself. A published position beyond its WAL is its predecessor's, and the
+	// promotion has already abandoned that WAL. A loss of its own WAL is a rollback, which was checked above.
+	if isNamed || isLastPromotedHolder(v) || isExemptFromDefaultMaxLag(v, c, v.Self.Name, s.Branch.End) {
 		return noCause
 	}
 	return whyLagging(v, c, s.Branch.End.LSN)

@@ -157,9 +157,15 @@ func hasNoCommitMissingHere(v View, p Peer) bool {
 // other member has acquired the lease since. A Patroni member could have been the leader without doing so. Its member key
 // may have expired since, so the sync key must also be unchanged since this node's promotion.
 func wasPromotedByForce(v View) bool {
-	s, own, last := v.Cluster.Sync, v.Server.Branch, v.Lease.Metadata.Promotion
-	isIgnoredKey := s.Present && s.Version == v.Lease.Metadata.IgnoredSyncVersion
-	if !isIgnoredKey || v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
+	s := v.Cluster.Sync
+	return s.Present && s.Version == v.Lease.Metadata.IgnoredSyncVersion && isLastPromotedHolder(v)
+}
+
+// isLastPromotedHolder reports whether this node is the last holder of the lease, made the cluster's latest promotion, and
+// has its WAL on the timeline of that promotion.
+func isLastPromotedHolder(v View) bool {
+	own, last := v.Server.Branch, v.Lease.Metadata.Promotion
+	if v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
 	}
 	return lastLeader(v) == v.Self.Name && last.Member() == v.Self.Name && promotionID(own.Promotions, own.End.Timeline) == last.ID
