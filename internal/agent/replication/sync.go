@@ -81,6 +81,7 @@ type primaryRunState struct {
 
 	pendingAcks          *syncrep.Acks // the change in progress; until it completes, either value may apply
 	standbyLastSeenAt    time.Duration // when an eligible standby was last connected
+	hasStandby           bool          // an eligible standby was connected in the last HA cycle
 	hadStandby           bool          // an eligible standby has connected to this primary
 	refreshPending       bool          // scheduleEarlyObservation has scheduled an observation
 	standbyNamesMismatch bool          // the server reports a value other than standbyNames
@@ -198,7 +199,11 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	if len(wanted.Active) > 0 {
 		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
 		c.switchoverFrom = ""
+	} else if c.hasStandby {
+		// The previous cycle can be a whole loop_wait ago, which would leave the standby no time to reconnect (invariant I6).
+		c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.server.StandbyLostAt)
 	}
+	c.hasStandby = len(wanted.Active) > 0
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the

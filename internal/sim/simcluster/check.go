@@ -161,6 +161,7 @@ func (w *World) checkInvariants() {
 			continue
 		}
 		n.trackUnfenceable()
+		n.trackEstablishedStandbys()
 		if !n.mayAcknowledge() {
 			continue
 		}

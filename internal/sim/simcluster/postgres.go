@@ -43,7 +43,8 @@ type postgresServer struct {
 	syncStandbyNames                           // synchronous_standby_names in effect
 	walTipBeforeAdmission *walRecord           // the WAL that clients will see once admitted; nil if they are admitted
 	waitingCommits        []waitingCommit      // commits that are waiting for standbys
-	onStartOrPromoteDone  func(error)          // receives the result of the start or promotion
+	standbyWait           standbyWait
+	onStartOrPromoteDone  func(error) // receives the result of the start or promotion
 	onExit                []func()
 }
 
@@ -259,6 +260,10 @@ func (n *Node) onServerWritable() {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli
 	}
 	n.w.onPrimaryWritable(n)
+	n.pg.standbyWait.began = n.clock()
+	if n.pg.acks.Count == 0 {
+		n.checkSyncKeyNamesNoOther()
+	}
 	n.w.writeHistory.beginInterval(n)
 	if n.pg.walTipBeforeAdmission = n.disk.walTip; !n.disk.rejectsClients && !n.isPatroni { // Patroni admits clients immediately
 		n.admitClients()

@@ -61,6 +61,10 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if n.pg.state != pgRunning || n.pg.generation != gen {
 		return 0, nil
 	}
+	if n.pg.isPrimary && n.pg.acks.Count > 0 && acks.Count == 0 {
+		n.checkSyncKeyNamesNoOther()
+		n.checkStandbysAreGone()
+	}
 	n.pg.syncStandbyNames = value
 	n.ackReplicatedCommits()
 	if !n.pg.isPrimary {
@@ -76,6 +80,86 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	n.w.onWALAdvanced(n)
 	n.w.sendNewWAL(n)
 	return n.disk.walTip.lsn, nil
+}
+
+// standbyWait is what I6 needs to know about one run of a primary. Its times are on the primary's clock.
+type standbyWait struct {
+	loopWait    time.Duration // the setting in effect on the leader
+	established []*Node       // the standbys that became synchronous, and have streamed and been eligible since
+	began       time.Duration // when the server became writable, or the stream of the last established standby ended
+}
+
+// checkSyncKeyNamesNoOther checks the order in I6 for a primary that begins to commit alone.
+func (n *Node) checkSyncKeyNamesNoOther() {
+	c := n.w.decoder.Decode(n.currentStore().snapshot())
+	if n.isPatroni || n.isRemote || c.Config.SynchronousMode == "" {
+		return
+	}
+	for _, o := range n.w.Nodes() {
+		if o.name != n.name && c.Sync.Names(o.name) {
+			n.w.reportViolation("I6", "%s commits alone although the sync key allows the promotion of %s", n.host, o.name)
+		}
+	}
+}
+
+// checkStandbysAreGone checks the occasion in I6 for a running primary that begins to commit alone.
+func (n *Node) checkStandbysAreGone() {
+	if n.isPatroni || n.w.decoder.Decode(n.currentStore().snapshot()).Config.SynchronousMode == "" {
+		return
+	}
+	n.trackEstablishedStandbys()
+	wait := n.pg.standbyWait
+	if len(wait.established) > 0 {
+		n.w.reportViolation("I6", "%s commits alone although %s streams from it and keeps up", n.host, wait.established[0].host)
+	} else if waited := n.clock() - wait.began; waited < wait.loopWait {
+		n.w.reportViolation("I6", "%s commits alone after waiting only %v for a standby", n.host, waited)
+	}
+}
+
+func (n *Node) streamsFrom(primary *Node) bool { return n.pg.streaming && n.pg.streamSource == primary }
+
+// keepsUp reports whether nothing stalls a standby's WAL receiver, or keeps its agent from publishing its position.
+func (n *Node) keepsUp() bool {
+	receives := n.receiverFrozenUntil <= n.w.now && n.pg.frozenUntil <= n.w.now
+	runsAgent := n.agent != nil && !n.agent.isFrozen()
+	return receives && runsAgent && n.canReachDCS() && n.dcsDelay == 0
+}
+
+// trackEstablishedStandbys runs after every event. It notes when the stream of an established standby ends.
+func (n *Node) trackEstablishedStandbys() {
+	wait := &n.pg.standbyWait
+	wait.established = slices.DeleteFunc(wait.established, func(o *Node) bool {
+		if !o.streamsFrom(n) {
+			wait.began = n.clock()
+		}
+		return !o.streamsFrom(n) || !o.keepsUp()
+	})
+}
+
+// establishStandbys runs at each decision of a member. A leader can know only from the DCS whether a standby is eligible, so
+// that is judged by the keys in c, which it has last read. Whether the standby streams and keeps up is the model's knowledge.
+func (n *Node) establishStandbys(c cluster.Cluster) {
+	if !n.pg.isPrimary {
+		return
+	}
+	wait := &n.pg.standbyWait
+	wait.loopWait = c.Config.LoopWait
+	isEligible := func(o *Node) bool {
+		m, _ := c.Member(o.name)
+		placement := syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: n.site}
+		isAllowed := !m.Tags.NoSync() && placement.Allows(m.Site)
+		isUsable := m.State == cluster.StateRunning && !m.Incomplete
+		hasDuplicate := slices.ContainsFunc(n.w.nodes, func(d *Node) bool { return d != o && d.name == o.name })
+		return isAllowed && isUsable && !hasDuplicate
+	}
+	wait.established = slices.DeleteFunc(wait.established, func(o *Node) bool { return !isEligible(o) })
+	for _, o := range n.w.nodes {
+		isSynchronous := c.Sync.Leader == n.name && c.Sync.IsVoter(o.name) && n.pg.acks.Members.Has(o.name)
+		isWorking := o.streamsFrom(n) && o.keepsUp()
+		if isSynchronous && isWorking && !slices.Contains(wait.established, o) && isEligible(o) {
+			wait.established = append(wait.established, o)
+		}
+	}
 }
 
 // ackReplicatedCommits acknowledges the commits that enough standbys have received.
