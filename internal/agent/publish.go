@@ -145,6 +145,12 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.reportChangedScope()
 	if n.store.ReadErr != nil {
 		if n.tasks.Current == nil && n.store.HasRead {
+			if n.lineage.RejectClients {
+				n.syncRep.Reconcile(ctx) // A write of the sync key has to wait.
+			}
+			if n.lease.HoldsLease() && n.server.Role == postgres.RolePrimary {
+				n.reconcileSettings(ctx)
+			}
 			// Before the first DCS read no members are known, so their slots would look obsolete.
 			n.slots.Reconcile(ctx)
 		}
@@ -182,18 +188,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	if n.server.UpstreamMoved {
 		n.postgres.MarkSettingsDue()
 	}
-	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
-		settings := n.config.Settings.ForRole(n.settingsRoleName(role))
-		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
-		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
-			n.report.update(func(r *api.Report) { r.RejectsClients = settings.RejectClients })
-			epoch := uint64(0)
-			if role == postgres.RolePrimary {
-				epoch, _ = n.lease.LatestEpoch()
-			}
-			n.publisher.notifyCallbacks(callbacks.OnReload, n.settingsRoleName(role), epoch)
-		})
-	}
+	n.reconcileSettings(ctx)
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
 		n.config.SaveDynamicFile(ctx)
 	}
@@ -206,6 +201,22 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.replay.ReportPausedReplay()
 	n.formerRemote.Reconcile(ctx)
 	n.reachability.Reconcile(ctx)
+}
+
+// reconcileSettings applies changed settings to the running server, including whether it rejects clients.
+func (n *Node) reconcileSettings(ctx context.Context) {
+	if role, up := n.runningRoleAndUpstream(); role != postgres.RoleUnknown {
+		settings := n.config.Settings.ForRole(n.settingsRoleName(role))
+		settings.RejectClients = n.lineage.RejectClients && (role == postgres.RolePrimary || n.awaitsPromotion())
+		n.postgres.ReconcileSettings(ctx, settings, role, up, func() {
+			n.report.update(func(r *api.Report) { r.RejectsClients = settings.RejectClients })
+			epoch := uint64(0)
+			if role == postgres.RolePrimary {
+				epoch, _ = n.lease.LatestEpoch()
+			}
+			n.publisher.notifyCallbacks(callbacks.OnReload, n.settingsRoleName(role), epoch)
+		})
+	}
 }
 
 // memberKeyOps returns the write of this member's key, or nil if the key is up to date.

@@ -4,7 +4,7 @@ import "fmt"
 
 // decideDuringDCSOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader
 // serves until it must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A
-// fenced primary is restarted read-only.
+// fenced primary is restarted read-only, and one that crashes while it has grants recovers in place.
 func decideDuringDCSOutage(v View, c Config) Decision {
 	d := Decision{Reason: ReasonDCSUnreachable, Wake: dcsRetryInterval}
 	switch {
@@ -17,6 +17,10 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 			roundForDisplay(v.Store.SinceRead),
 			roundForDisplay(left))
 		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
+		if mayRecoverOnGrants(v, c) {
+			d.Reason, d.Detail = ReasonRestarting, "PostgreSQL has crashed during a DCS outage; starting it as primary"
+			return startTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
+		}
 		return d
 	}
 	d.Detail = fmt.Sprintf("the DCS has been unreachable for %v", roundForDisplay(v.Store.SinceRead))
@@ -36,4 +40,22 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 		d.PollPeers = !peersPolledRecently(v)
 	}
 	return d
+}
+
+// mayRecoverOnGrants reports whether a leader in failsafe mode may restart its crashed primary without the DCS.
+//
+// Safety: the guard starts a primary only in the open epoch and before the deadline, which grants extend as a renewal does
+// (rules R7, R12). The server must continue its timeline, because a promotion would have to be announced in the lease record.
+func mayRecoverOnGrants(v View, c Config) bool {
+	// The start compares the WAL with that of every standby. If one did not respond, it is asked again, because the usual
+	// remedy is a promotion.
+	if v.LastTask.Ago >= c.Dynamic.LoopWait {
+		v.Server.Rollback.Unconfirmed = false
+	}
+	_, isForeign := refuseForeignData(v, c)
+	hasGrants := v.Lease.isHeldByThisNode() && v.Failsafe.Extended && !leaseExpiresSoon(v)
+	isManaged := !c.Dynamic.Pause && !v.Cluster.Upgrade.Active() && !v.Cluster.Restore.Active()
+	isDamaged := isForeign || v.Server.Incomplete.Applies() || IsRolledBack(v)
+	canStart := v.Server.isStoppedWithData() && !isDamaged && mayContinueTimeline(v)
+	return hasCrashed(v) && hasGrants && isManaged && canStart
 }

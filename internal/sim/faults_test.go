@@ -181,6 +181,8 @@ func codeBugs() []codeBug {
 			"p.planSyncKeyChange(0, nil, false)\n", "p.steps = append(p.steps, Step{Kind: StepAcks}, Step{Kind: StepRefresh})\n", early},
 		{"a leader commits alone although a standby streams", "internal/agent/replication/sync.go",
 			`s.State == "streaming" && s.Flushed != 0 {`, `s.State == "streaming" && c.host.Now()-c.primarySince < 20*time.Second {`, early},
+		{"a primary commits alone after a crash in failsafe mode", "internal/agent/start.go", "keepsStandbyNames := n.store",
+			"keepsStandbyNames := false && n.store", scenario("failsafe_primary_crashes_sync_key_in_doubt.txt")},
 		{"a member that may run Patroni need not consent", "internal/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
 			scenario("failsafe_listed_member_runs_patroni.txt")},
 		{"a member without voter state votes at once", "internal/lease/voter.go", "q.TTL <= 0 || forgottenGrantLeft > 0", "false",

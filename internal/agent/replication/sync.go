@@ -105,7 +105,8 @@ func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
 	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
-	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && !noSyncStandbys)
+	mayHaveSyncStandbys := !noSyncStandbys || c.store.ReadErr != nil // The last write of the key may have an unknown outcome.
+	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && mayHaveSyncStandbys)
 	return c.lineage.RejectClients
 }
 
@@ -168,6 +169,8 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		c.setStandbyNames(ctx, c.acks)
 	case c.standbyNamesChangedExternally(s.SyncNames):
 		c.scheduleEarlyObservation(ctx)
+	case c.store.ReadErr != nil: // The standbys cannot be changed, but a primary that has restarted can admit clients.
+		c.admitClientsIfCaughtUp(c.targetState().Ready)
 	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.self.Name):
 		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
 		return new(SyncKeyPutOp(VotesFromSyncKey(key)))
