@@ -137,7 +137,9 @@ func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage 
 		metadata.RolledBack = false
 		changed = true
 	}
-	if !changed {
+	isAsynchronous := n.config.SynchronousMode == "" || last.Asynchronous && announce.ID == ""
+	metadata.Asynchronous = isAsynchronous && n.store.Sync.Leader == ""
+	if !changed && metadata.Asynchronous == last.Asynchronous {
 		return nil
 	}
 	b, err := json.Marshal(metadata)

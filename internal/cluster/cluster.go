@@ -358,6 +358,9 @@ type LeaseMetadata struct {
 	Before *LeaseMetadata `json:"before,omitempty"`
 	// RolledBack reports whether the holder released the lease because it had lost WAL.
 	RolledBack bool `json:"rolled_back,omitempty"`
+	// Asynchronous reports whether synchronous_mode was off, and no sync key has been written and no member promoted since it
+	// was turned on. A missing sync key has then not been lost.
+	Asynchronous bool `json:"asynchronous,omitempty"`
 	// Flushed is how far the primary and its standbys have flushed WAL.
 	Flushed FlushedWAL `json:"flushed,omitzero"`
 }

@@ -74,9 +74,13 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 	s := v.Cluster.Sync
 	// A sync key without a leader has been deleted, damaged or not written yet. If it restricted nobody, any standby
 	// could be promoted, so it counts as naming the last primary and no standby.
+	//
+	// Safety: that is unnecessary if the mode has only just been turned on. The leader writes the key before a standby can
+	// acknowledge a commit, so all commits so far were asynchronous.
 	holderWasPrimary := v.Lease.Present && !v.Lease.Metadata.StandbyLeader && lastLeader(v) == v.Lease.Holder
 	isElection := !runsPrimary(v) && !v.Cluster.HasPatroniMember()
-	if s.Leader == "" && holderWasPrimary && isElection {
+	mayBeLost := s.Leader == "" && !v.Lease.Metadata.Asynchronous
+	if mayBeLost && holderWasPrimary && isElection {
 		s = cluster.Sync{Leader: v.Lease.Holder}
 	}
 	switch {

@@ -14,7 +14,8 @@ import (
 // through observations, commits and standbys catching up, with a leader failure after any step. It checks that every
 // eligible candidate has all acknowledged commits, and that the leader reaches its target from each state. States that
 // differ only in member names count as one. The standbys that are active or excluded are arbitrary, which covers every
-// assignment of sites and every change of synchronous_cross_site.
+// assignment of sites and every change of synchronous_cross_site. Each walk also starts from an asynchronous cluster, and one
+// with synchronous_mode on also from the states of quorum commit.
 func TestEveryStateAndInterruption(t *testing.T) {
 	names, modes := Names{"a", "b", "c", "d", "e"}, []Target{{}, {Strict: true}, {All: true}, {All: true, Strict: true}}
 	most := 4
@@ -25,6 +26,11 @@ func TestEveryStateAndInterruption(t *testing.T) {
 		members, mode := names[:2+i/len(modes)], modes[i%len(modes)]
 		w := &walk{t: t, members: members, mode: mode, seen: map[string]bool{}}
 		w.add(world{State: State{Votes: Votes{Leader: "a"}}}, "a", nil, "")
+		w.add(world{}, "a", nil, "")
+		for count := 1; mode.All && count < len(members)-1; count++ {
+			standbys := members[1:]
+			w.add(world{State: State{Acks{count, standbys}, Votes{"a", len(standbys) - count, standbys}}, old: standbys[:count]}, "a", nil, "")
+		}
 		for ; len(w.todo) > 0; w.todo = w.todo[1:] {
 			v := w.todo[0]
 			w.observe(v)
@@ -127,7 +133,11 @@ func (w *walk) observe(v *visit) {
 		for count := 1; count <= len(others) && (count == 1 || !w.mode.All); count++ {
 			wanted := Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count, Active: active}
 			w.converge(v, wanted)
-			for _, wanted.Ready = range subsets(active.intersect(v.Acks.Members).intersect(v.old)) {
+			ready := active.intersect(v.old)
+			if v.Votes.Leader != "" {
+				ready = ready.intersect(v.Acks.Members)
+			}
+			for _, wanted.Ready = range subsets(ready) {
 				for _, wanted.Excluded = range w.exclusions(active) {
 					w.step(v, wanted)
 				}
@@ -168,7 +178,7 @@ func (s world) settled() world {
 
 // commit acknowledges a commit with the minimum number of standbys.
 func (w *walk) commit(v *visit) {
-	for _, by := range subsets(v.Acks.Members) {
+	for _, by := range subsets(v.Acks.Members.intersect(w.members)) {
 		if len(by) == v.Acks.Count {
 			next := v.world
 			next.any, next.new, next.old = true, by, v.old.with(by...)
@@ -247,7 +257,8 @@ func (w *walk) revoke(v *visit) {
 	}
 	for _, disconnected := range subsets(v.Votes.Voters) {
 		for _, a := range acks {
-			if len(disconnected) == v.Votes.Quorum+1 && len(a.Members.without(disconnected)) >= a.Count {
+			connected := a.Members.intersect(w.members).without(disconnected) // The placeholder never connects.
+			if len(disconnected) == v.Votes.Quorum+1 && len(connected) >= a.Count {
 				w.t.Fatalf("%v are disconnected, but %+v still acknowledges commits%v", disconnected, a, v)
 			}
 		}
@@ -259,6 +270,9 @@ func (w *walk) converge(v *visit, want Target) {
 	s := v.State
 	for range 20 {
 		want.Ready = want.Active.intersect(s.Acks.Members)
+		if s.Votes.Leader == "" {
+			want.Ready = want.Active
+		}
 		step := NextStep(s, want)
 		if step.Kind == StepNone {
 			break

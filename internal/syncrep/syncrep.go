@@ -90,8 +90,11 @@ func (s State) CheckSafe(leader string) error {
 // NextStep returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys
 // must catch up first. Call NextStep again after the step has taken effect or failed.
 func NextStep(s State, w Target) Step {
+	awaitsVoters := s.Acks.Members.Has(StrictPlaceholder) && len(s.Votes.Voters) > 0
 	switch {
-	case w.Strict && len(w.Active) == 0:
+	case s.Votes.Leader == "":
+		return s.firstVotesStep(w)
+	case w.Strict && len(w.Active) == 0, awaitsVoters:
 		return s.blockCommitsStep(w.Leader, w.Excluded)
 	case w.All:
 		return s.nextStepWithoutQuorumCommit(w)
@@ -115,6 +118,22 @@ func NextStep(s State, w Target) Step {
 // StrictPlaceholder is Patroni's placeholder name for a standby that never connects. In strict mode it blocks commits until a real
 // standby is available.
 const StrictPlaceholder = "__patroni_strict_sync_replica_placeholder__"
+
+// firstVotesStep implements NextStep for a cluster that was asynchronous and has no `sync` key yet. A key without voters would
+// prevent any failover, so commits are blocked until a standby has the earlier ones, and the first key names it.
+//
+// Safety: no commit is acknowledged between the two steps. Before the key exists, an election can therefore lose only
+// asynchronous commits, and afterwards the voters have all of them.
+func (s State) firstVotesStep(w Target) Step {
+	switch {
+	case len(w.Active) == 0:
+	case !s.Acks.Members.Has(StrictPlaceholder):
+		return Step{Kind: StepAcks, Acks: Acks{Count: 1, Members: Names{StrictPlaceholder}}}
+	case len(w.Ready) == 0:
+		return Step{}
+	}
+	return Step{Kind: StepVotes, Votes: Votes{Leader: w.Leader, Voters: w.Ready}}
+}
 
 // blockCommitsStep returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
 // leader change, the former leader becomes a voter. Voters that are all excluded are removed, because they would keep
@@ -141,6 +160,17 @@ func (s State) blockCommitsStep(leader string, excluded Names) Step {
 // commit, so that any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
 func (s State) nextStepWithoutQuorumCommit(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).without(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
+	// After a change from quorum commit, the key stays as it is until a standby is known to have every commit. It would
+	// otherwise name no standby in the meantime.
+	narrowed := State{Acks: Acks{Count: len(keep), Members: keep}, Votes: s.Votes}
+	leavesQuorum := s.Votes.Quorum != 0 && s.Votes.Leader == w.Leader && len(keep) > 0
+	switch {
+	case !leavesQuorum:
+	case !all && narrowed.CheckSafe(w.Leader) == nil:
+		return Step{Kind: StepAcks, Acks: narrowed.Acks}
+	case all && keep.SubsetOf(s.Acks.Members) && len(keep.intersect(w.Ready)) == 0:
+		return Step{}
+	}
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
 		if !all || !keep.SubsetOf(s.Acks.Members) {
 			keep = nil

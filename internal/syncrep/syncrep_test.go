@@ -117,3 +117,39 @@ func TestTakeoverByNonVoter(t *testing.T) {
 	require.Equal(t, v, v.AfterTakeover("c", ""), "a member that an operator promoted may lack commits")
 	require.Empty(t, Votes{}.AfterTakeover("c", "b").Leader, "an empty sync key guarantees nothing")
 }
+
+// TestModeChangeKeepsVoters checks that a change of synchronous_mode never writes a sync key without voters, and that no
+// standby acknowledges a commit before the key exists.
+func TestModeChangeKeepsVoters(t *testing.T) {
+	b, both := Names{"b"}, Names{"b", "c"}
+	on, quorum := Target{All: true, Leader: "a", Count: 1, Active: b}, Target{Leader: "a", Count: 1, Active: both}
+	onState, quorumState := State{Acks{1, b}, Votes{"a", 0, b}}, State{Acks{1, both}, Votes{"a", 1, both}}
+	for name, c := range map[string]struct {
+		from, to State
+		target   Target
+	}{
+		"off to on":     {State{}, onState, on},
+		"off to quorum": {State{}, quorumState, quorum},
+		"quorum to on":  {quorumState, onState, on},
+		"on to quorum":  {onState, quorumState, quorum},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, w := c.from, c.target
+			for range 20 {
+				step := NextStep(s, w)
+				switch s = s.apply(step); step.Kind {
+				case StepNone:
+					w.Ready = w.Active
+				case StepAcks:
+					w.Ready = nil
+				}
+				if s.Votes.Leader == "" {
+					require.True(t, s.BlocksCommits(both), "%+v", s)
+				} else {
+					require.NotEmpty(t, s.Votes.Voters)
+				}
+			}
+			require.Equal(t, c.to, s)
+		})
+	}
+}

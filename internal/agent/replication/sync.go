@@ -137,6 +137,7 @@ func (c *Sync) admitClientsIfCaughtUp(ready syncrep.Names) {
 // deadline. The sync key then belongs to its successor, even if that has released the lease.
 func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	s, key := c.server.Status, c.store.Sync
+	metadata, _ := c.lease.Metadata()
 	isLeader := c.lease.HoldsLease()
 	on := c.config.SynchronousMode != ""
 	if !isLeader || !on {
@@ -174,7 +175,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.self.Name):
 		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
 		return new(SyncKeyPutOp(VotesFromSyncKey(key)))
-	case key.Leader == "":
+	case key.Leader == "" && !(metadata.Asynchronous && len(c.eligibleStandbys()) > 0):
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
 	default:
 		return c.reconcileStep(ctx, syncrep.State{Acks: c.acks, Votes: VotesFromSyncKey(key)})
