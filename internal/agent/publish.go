@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/callbackrunner"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
@@ -166,6 +167,9 @@ func (n *Node) publishMemberState(ctx context.Context) {
 				n.log.Log(ctx, n.logLimiter.Level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
 			}
 		}
+	}
+	if n.store.RequestHasExpired && n.lease.Commit(ctx, n.store.ClearFailoverTxn(ops.WithdrawnText)) == nil {
+		n.log.Info("removing failover request from DCS", "cause", ops.WithdrawnText)
 	}
 	if epoch, isLeader := n.lease.LatestEpoch(); n.tasks.Current == nil && n.server.Responding {
 		n.publisher.notifyCurrentRole(n.settingsRoleName(n.server.Role), epoch, isLeader)

@@ -35,6 +35,8 @@ type Store struct {
 	ReachableSince        time.Duration // start of the current series of successful reads
 	LeaseChangedAt        time.Duration // when a change of the lease record was last observed
 	FailoverRequestSeenAt time.Duration // when the current failover request was first observed
+	requestActiveAt       time.Duration // the same, or when a member was last seen to work on it
+	RequestHasExpired     bool          // the failover key holds a request that Failover does not show; see hideExpiredRequest
 	RollingRestartSeenAt  time.Duration // when the current version of the rolling restart was first observed
 	// MemberPresentSince holds since when each member has been continuously present.
 	MemberPresentSince map[string]time.Duration
@@ -194,8 +196,9 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 	leader, request, last := s.Leader.Version, s.Failover.Version, s.Cluster
 	s.Snapshot, s.Cluster = snap, s.decode(snap)
 	if request != s.Failover.Version {
-		s.FailoverRequestSeenAt = s.host.Now()
+		s.FailoverRequestSeenAt, s.requestActiveAt = s.host.Now(), s.host.Now()
 	}
+	s.hideExpiredRequest()
 	if last.RollingRestart.Version != s.RollingRestart.Version {
 		s.RollingRestartSeenAt = s.host.Now()
 	}
@@ -214,6 +217,28 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 		s.PreviousLeaderStatusVersion = s.Status.Version
 	}
 	return leader != s.Leader.Version || request != s.Failover.Version
+}
+
+// requestGracePeriod is how long beyond a ttl the sender of a switchover or failover request waits for it.
+const requestGracePeriod = 90 * time.Second
+
+// hideExpiredRequest disregards an unscheduled request on which no member has worked for longer than its sender waits. The key
+// has no timestamp, so a leader or candidate that read it only now would carry it out. A forced failover does not expire while
+// the cluster has no leader and the candidate is present. That member may be recovering a backup, and refuses if it must.
+//
+// Safety: the request is hidden from every rule at once, so none can treat it as forced. No rule relies on a request staying.
+func (s *Store) hideExpiredRequest() {
+	r, now := s.Failover, s.host.Now()
+	leader, _ := s.Member(s.Leader.Name)
+	_, hasCandidate := s.Member(r.Candidate)
+	awaitsCandidate := r.ForcesPromotionOf(r.Candidate) && hasCandidate && s.Leader.Name == ""
+	isOverdue := now-s.requestActiveAt > s.Config.TTL+requestGracePeriod
+	s.RequestHasExpired = r.Requested() && r.ScheduledAt.IsZero() && isOverdue
+	if s.RequestHasExpired {
+		s.Failover = cluster.Failover{Key: r.Key}
+	} else if awaitsCandidate || leader.IsInPlannedShutdown() {
+		s.requestActiveAt = now
+	}
 }
 
 // NotifyKeyChanged wakes the loop when a key that affects decisions has changed. record is true for the lease record.
