@@ -107,6 +107,10 @@ func (n *Node) settingsRoleName(r postgres.Role) string {
 // disconnection is saved to disk, to survive an agent restart. Then the upstream is removed from the configuration, and
 // the WAL receiver is stopped. Only then is the end of the WAL read, so that the published position is final.
 func (n *Node) beginStopStreaming(ctx context.Context) {
+	if n.awaitsPromotion() { // No other member relies on this disconnection, so it is not recorded.
+		n.tasks.start(ctx, policy.TaskDisconnect, "", func(ctx context.Context, _ *task) error { return n.stopWALReceiver(ctx) })
+		return
+	}
 	record, _, _, _ := n.lease.Record()
 	stamp := n.peers.CurrentLeaseStamp()
 	running := n.guard.Postmaster.Running

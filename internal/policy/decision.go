@@ -243,7 +243,8 @@ type (
 	Stop struct{}
 	// FinishShutdown completes a shutdown that an earlier agent began.
 	FinishShutdown struct{}
-	// Disconnect makes this replica stop streaming from the lease holder until the lease record changes.
+	// Disconnect makes this replica stop streaming from the lease holder until the lease record changes. On the holder
+	// itself, it only stops the WAL receiver.
 	Disconnect struct{}
 	// Restart performs a fast shutdown and starts PostgreSQL in the same role: as primary on its current timeline under
 	// the open epoch, or as a replica of Member (without an upstream if Member is empty). The task ends when the server

@@ -145,6 +145,10 @@ func decidePromotion(v View, c Config) Decision {
 	if d, more := awaitRemoteWAL(v, d); more {
 		return d
 	}
+	if !announced && v.Server.mayReceiveWAL() { // See mayReceiveForeignWAL.
+		d.Detail = "stopping the WAL receiver before promoting"
+		return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
+	}
 	// The promotion is written to the lease record before it happens. Otherwise a primary that failed right after it would
 	// leave WAL that cannot be told from its successor's, which gets the same timeline ID.
 	if !announced {
@@ -177,7 +181,7 @@ func uniquePromotionID(v View, to wal.Timeline) string {
 }
 
 // whyPromotionDiverges returns why promotion p would continue WAL that the cluster has abandoned. Once p is announced in
-// the lease record, the local WAL always agrees with the record. But the WAL receiver may have delivered more WAL since,
+// the lease record, the local WAL always agrees with the record. But restore_command may have delivered more WAL since,
 // which nothing has checked. That WAL is compared with the record as it was before the announcement (invariant I12).
 func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) Cause {
 	if announced {

@@ -28,6 +28,34 @@ func whyDiverged(v View) Cause {
 	return whyBranchDiverged(v, b.History, b.End, b.Promotions)
 }
 
+// mayReceiveForeignWAL reports whether the WAL receiver may still deliver WAL that is not on the cluster's lineage. A
+// fenced former leader may return with WAL that a later promotion has abandoned, and a remote cluster may create the very
+// timeline that this node would announce. Neither can happen on the timeline of the cluster's latest primary, because
+// no part of that has been abandoned.
+//
+// Safety: PostgreSQL is promoted with all WAL that it has received by then, so a check of the lineage holds only if no
+// foreign WAL can arrive afterwards (invariant I12). No promotion is announced while this is true, and the lease holder
+// gets no new upstream.
+func mayReceiveForeignWAL(v View) bool {
+	meta, flushed := v.Lease.Metadata, flushedWAL(v)
+	latest := max(latestRecordedTimeline(v), flushed.Members[flushed.Primary].Timeline)
+	isOnLatestTimeline := !meta.StandbyLeader && v.Server.Branch.End.Timeline >= latest
+	return v.Server.mayReceiveWAL() && !isOnLatestTimeline
+}
+
+// mayReceiveWAL reports whether a WAL receiver runs or may start. One outlives its upstream setting while replay is behind.
+func (s Server) mayReceiveWAL() bool { return s.Upstream != NoUpstream || s.Streaming }
+
+// latestRecordedTimeline returns the cluster's latest timeline according to the lease record and the history key, or 0 if
+// neither has a promotion.
+func latestRecordedTimeline(v View) wal.Timeline {
+	known := v.Lease.Metadata.Promotion.Timeline
+	if lines := v.Cluster.History.Lines; len(lines) > 0 {
+		known = max(known, lines[len(lines)-1].Timeline+1)
+	}
+	return known
+}
+
 // whyBranchDiverged returns why the WAL of any server, which ends at end, has left the cluster's history. It uses the
 // lease record, or the history key if an operator has deleted the record.
 func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
@@ -275,11 +303,7 @@ func mayContinueTimeline(v View) bool {
 	if v.Server.Rollback.Unconfirmed || existsInTwoVersions {
 		return false
 	}
-	last := v.Lease.Metadata.Promotion
-	known := last.Timeline
-	if lines := v.Cluster.History.Lines; len(lines) > 0 {
-		known = max(known, lines[len(lines)-1].Timeline+1)
-	}
+	last, known := v.Lease.Metadata.Promotion, latestRecordedTimeline(v)
 	if known != 0 && localTimeline(v) != known {
 		return false
 	}

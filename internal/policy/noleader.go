@@ -250,7 +250,7 @@ func successorCandidacy(v View, why string) candidacy {
 		// If the previous leader returns while the transaction is in flight, its WAL must not be given up after all.
 		a.IfAbsent = v.Lease.Holder
 	}
-	if v.Server.isResponsiveReplica() && !v.Cluster.Config.StandbyCluster {
+	if v.Server.isResponsiveReplica() && !v.Cluster.Config.StandbyCluster && !mayReceiveForeignWAL(v) {
 		// Recording the promotion together with the acquisition shortens the outage by one DCS transaction. That is safe,
 		// because the local WAL was compared with the very record that this transaction replaces.
 		a.Announce = nextPromotion(v)

@@ -76,7 +76,7 @@ func decidePausedLeader(v View, c Config) Decision {
 			Actions: []Action{Release{}}}
 	}
 	// Once the standby_cluster section is removed, the remote primary is no longer recognized as an upstream.
-	wasStandbyLeader := s.Upstream == UnknownUpstream && v.Lease.Metadata.Promotion.ID == ""
+	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && s.Upstream == UnknownUpstream && v.Lease.Metadata.Promotion.ID == ""
 	switch {
 	case s.Role == RolePrimary:
 		if switchover, ok := handleSwitchover(v, c); ok {
