@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/cluster"
 )
 
 // decideWithoutLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and
@@ -17,6 +19,12 @@ func decideWithoutLeader(v View, c Config) Decision {
 		// This cannot replace newer data: a restored backup becomes the leader unasked only if no other member has any.
 		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
+	}
+	hasRemoteSource := c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host != ""
+	if s.hasNoData() && hasRemoteSource && peerWithData(v) == "" {
+		// Every member may have lost its data to an interrupted rewind. The copy replaces nothing, and is elected by the usual
+		// rules, so it does not displace a member that returns with more WAL.
+		return decideClone(v, c, cluster.RemotePrimary, "no leader, and no member of the standby cluster has data", false)
 	}
 	runsRestoredData := s.Restore.Present && s.Process != ProcessNone
 	if IsRolledBack(v) && !runsRestoredData {
