@@ -266,6 +266,7 @@ func (n *Node) beginStartPrimary(ctx context.Context, crash policy.Crash) {
 }
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
+	n.slots.MarkSyncDue() // A clone or a rewind leaves no slots.
 	n.server.MarkUpstreamVerified()
 	up, settings, limit := n.upstreamFor(a.Member), n.config.Settings, time.Duration(0)
 	up.History = a.History

@@ -49,7 +49,7 @@ type Slots struct {
 	lastDesired    postgres.DesiredSlots // the argument of the last SyncSlots
 	lastObserved   []postgres.Slot       // the server's slots before the last SyncSlots
 	lastSyncAt     time.Duration         // time of the last SyncSlots
-	retryNeeded    bool                  // the last SyncSlots was skipped or canceled, so repeat it
+	retryNeeded    bool                  // the last SyncSlots was skipped or canceled, or withheld a slot, so repeat it
 	failures       int                   // consecutive failures
 	timeout        time.Duration         // timeout of the next SyncSlots; logical slots can be slow
 	leaderSlotLSNs map[string]wal.LSN    // positions reported by the leader, while it is polled directly
@@ -318,6 +318,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			s.pollLeaderSlotPositions(ctx)
 			w = s.desiredSlots()
 		}
+		s.withholdMemberSlots(ctx, &w)
 		missing, err := s.postgres.SyncSlots(ctx, w)
 		s.recordMissingSlots(missing)
 		if err == nil {
@@ -328,7 +329,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			s.inbox.WakeLoop() // Poll again.
 		} else if len(missing) > 0 {
 			s.inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots.
-		} else if mustPublish && err == nil {
+		} else if mustPublish && err == nil && !s.retryNeeded {
 			s.inbox.WakeLoop() // The next cycle publishes the new slot's position.
 		}
 		return s.recordSyncResult(ctx, err)

@@ -1,13 +1,17 @@
 package replication
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/ancestry"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -69,6 +73,44 @@ func (s *Slots) postponeLogicalSlots(w *postgres.DesiredSlots) {
 		if w.Wanted[name].Logical() && !exists {
 			delete(w.Wanted, name)
 			w.Ignored = append(w.Ignored, postgres.SlotMatch{Name: name}) // It may have been created since the observation.
+		}
+	}
+}
+
+// withholdMemberSlots keeps w from creating the slot of a member that may have a promotion that the local WAL lacks. It applies
+// only if the lease record knows of such a promotion. A remote cluster may have used the same timeline ID for the local WAL.
+//
+// Safety: a WAL receiver reconnects by itself, even while its agent is down, and compares only timeline IDs and positions. It
+// would mix the two versions of that timeline (invariant I10). But it cannot stream without its slot, and a clone or a rewind
+// leaves no slots. A member that has shown compatible WAL gets other WAL only after its agent has given it another upstream.
+func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlots) {
+	metadata, _ := s.lease.Metadata()
+	local := ancestry.PromotionsIn(s.server.History)
+	isForeign := func(p cluster.Promotion) bool { return !ancestry.HasPromotion(local, p.ID) }
+	if len(metadata.Discarded) == 0 && !slices.ContainsFunc(ancestry.Lineage(metadata), isForeign) {
+		return
+	}
+	w.Wanted = maps.Clone(w.Wanted)
+	for _, name := range slices.Sorted(maps.Keys(w.Wanted)) {
+		exists := slices.ContainsFunc(s.server.Slots, func(slot postgres.Slot) bool { return slot.Name == name })
+		i := slices.IndexFunc(s.store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == name })
+		isMemberSlot := i >= 0 || slices.Contains(s.store.Status.RetainSlots, name)
+		if exists || !isMemberSlot {
+			continue
+		}
+		var peer policy.Peer // An absent member counts as unreachable.
+		if i >= 0 {
+			m := s.store.Members[i]
+			peer = s.peers.Poll(ctx, []cluster.Member{m})[0].PolicyPeer(m)
+			peer.Reachable = peer.Reachable || m.APIURL == "" // Such a member could never get its slot otherwise.
+		}
+		// A replica can have the history file of a timeline of which it has no WAL.
+		isOnForeignTimeline := func(p cluster.Promotion) bool {
+			return isForeign(p) && (peer.End.LSN == 0 || p.Timeline <= peer.End.Timeline)
+		}
+		if !peer.Reachable || slices.ContainsFunc(peer.Promotions, isOnForeignTimeline) {
+			delete(w.Wanted, name)
+			s.retryNeeded = true
 		}
 	}
 }

@@ -120,6 +120,9 @@ func (a *arguments) restAsSettings() map[string]any {
 			k = "failsafe_mode"
 		case "early":
 			k = "early_failover"
+		case "use_slots":
+			all["postgresql"] = map[string]any{k: yamlValue(v), "use_pg_rewind": true}
+			continue
 		}
 		if all[k] = yamlValue(v); k == "standby_cluster" {
 			all[k] = standbyClusterSection(v)

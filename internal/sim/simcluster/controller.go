@@ -127,6 +127,9 @@ func (n *Node) observe(connErr error) postgres.Status {
 	if n.hasLogicalSlot {
 		s.Slots = []postgres.Slot{{Name: "orders", Type: "logical"}}
 	}
+	for _, name := range n.disk.slots {
+		s.Slots = append(s.Slots, postgres.Slot{Name: name, Type: "physical"})
+	}
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
 		s.SyncNames, s.SyncCommit = n.pg.text, n.disk.syncCommit
@@ -274,6 +277,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 		name = up.Host
 	}
 	n.disk.upstream, n.disk.upstreamHost, n.disk.upstreamPort = name, up.Host, up.Port
+	n.disk.upstreamSlot = up.Slot
 	if n.pg.state == pgRunning && !n.pg.isPrimary && (name != "" || !n.w.hasBug(BugKeepsStreaming)) {
 		n.setUpstream(name)
 	}
@@ -382,6 +386,7 @@ func (c *controller) simulateCopy(ctx context.Context, src *Node, d time.Duratio
 		return errUnreachable
 	}
 	done()
+	c.n.disk.lostSlots = true
 	c.n.w.onCloneFinished(c.n, src)
 	return nil
 }
@@ -457,8 +462,15 @@ func (c *controller) Promote(ctx context.Context, id string) error {
 	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, id, done) })
 }
 
-func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {
+// SyncSlots creates the physical slots. The model drops none, which can only let more replicas stream.
+func (c *controller) SyncSlots(_ context.Context, w postgres.DesiredSlots) ([]string, error) {
 	c.a.checkSchedulerYielded("Controller.SyncSlots")
+	d := &c.n.disk
+	for _, name := range slices.Sorted(maps.Keys(w.Wanted)) {
+		if c.n.pg.state == pgRunning && !w.Wanted[name].Logical() && !slices.Contains(d.slots, name) {
+			d.slots = append(slices.Clip(d.slots), name) // A snapshot may share the array.
+		}
+	}
 	return nil, nil
 }
 

@@ -33,7 +33,8 @@
 // the socket, servers with more sessions than can be terminated in time, wall clock jumps, WAL archives, major
 // versions, and the removal of standby.signal during a pause. It does
 // not test package fence, a DCS backend or real PostgreSQL. Replay lags behind the received WAL only if a scenario says
-// so. Crash recovery of a primary takes 6 s per GB of WAL since its last start, promotion or requested checkpoint.
+// so. Of slots, it models only that a replica cannot stream from a cloned or rewound member until that has created its slot.
+// Crash recovery of a primary takes 6 s per GB of WAL since its last start, promotion or requested checkpoint.
 // In the synchronous modes, commits wait for standbys as in PostgreSQL, and Patroni members maintain the sync key
 // and use it in elections.
 //

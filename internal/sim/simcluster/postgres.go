@@ -65,6 +65,9 @@ type disk struct {
 	checkpointLSN      wal.LSN      // the last checkpoint of a primary; see redo
 	upstreamHost       string       // the host in primary_conninfo
 	upstreamPort       int
+	upstreamSlot       string                  // primary_slot_name
+	lostSlots          bool                    // an agent's clone or rewind has removed all slots; otherwise all are taken to exist
+	slots              []string                // the slots that an agent has created
 	hasBackupLabel     bool                    // a base backup that has not been started yet
 	restore            postgres.PendingRestore // a backup was restored into it
 	hasPatroniMixedWAL bool                    // a Patroni member has mixed its WAL, or that of its source

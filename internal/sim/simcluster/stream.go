@@ -1,6 +1,9 @@
 package simcluster
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // sendRemainingWAL sends the remaining WAL to every connected, live replica during a clean shutdown.
 func (w *World) sendRemainingWAL(up *Node) {
@@ -38,13 +41,18 @@ func (n *Node) connectWALReceiver() {
 	if up.disk.walTip.branch.sysid == n.disk.walTip.branch.sysid && up.disk.walTip.branch.tli >= n.disk.walTip.branch.tli {
 		n.disk.newestTimeline = max(n.disk.newestTimeline, up.disk.walTip.branch.tli) // history files are fetched first
 	}
-	if !timelinesAllowStreaming(n.disk.walTip, up.disk.walTip) {
+	if !timelinesAllowStreaming(n.disk.walTip, up.disk.walTip) || !up.hasSlot(n.disk.upstreamSlot) {
 		n.scheduleReconnect()
 		return
 	}
 	w.checkStreamContinuesWAL(n, up)
 	n.pg.streaming, n.pg.streamSource = true, up
 	n.onWALReceived(n.pg.generation, up, up.pg.generation)
+}
+
+// hasSlot reports whether a receiver with the given primary_slot_name may stream from n. Patroni creates every member's slot.
+func (n *Node) hasSlot(name string) bool {
+	return name == "" || n.isPatroni || !n.disk.lostSlots || slices.Contains(n.disk.slots, name)
 }
 
 // walRetrieveRetry is PostgreSQL's wal_retrieve_retry_interval.
