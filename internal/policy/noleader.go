@@ -20,7 +20,8 @@ func decideWithoutLeader(v View, c Config) Decision {
 		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}
-	hasRemoteSource := c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host != ""
+	awaitsFirstPromotion := !c.Dynamic.StandbyCluster && v.Lease.Metadata.StandbyLeader
+	hasRemoteSource := c.Dynamic.Remote.Host != "" || awaitsFirstPromotion
 	if s.hasNoData() && hasRemoteSource && peerWithData(v) == "" {
 		// Every member may have lost its data to an interrupted rewind. The copy replaces nothing, and is elected by the usual
 		// rules, so it does not displace a member that returns with more WAL.

@@ -63,6 +63,7 @@ func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
 	to := f.lineage.FollowedRemote
+	f.config.SetFormerRemote(to.Host, to.Port)
 	_, isLeader := f.lease.LatestEpoch()
 	isPromoted := isLeader && !f.config.StandbyCluster && f.server.Role == postgres.RolePrimary
 	if !isPromoted || to.Host == "" {

@@ -43,7 +43,7 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	}
 	from, err := p.config.SourceFor(member)
 	switch {
-	case err == nil && member == cluster.RemotePrimary:
+	case member == cluster.RemotePrimary && p.config.Remote.Host != "":
 		from.Host = p.config.Remote.Host // Probe all hosts of the remote cluster, not only the one that is followed.
 	case member == cluster.RemotePrimary && p.server.UpstreamMember() == policy.UnknownUpstream:
 		// standby_cluster was just removed from the configuration, so probe the host that the server still follows.

@@ -70,6 +70,8 @@ type Config struct {
 	slotSettings postgres.SlotSettings
 	// remoteFallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
 	remoteFallbackHost string
+	formerRemoteHost   string // see SetFormerRemote
+	formerRemotePort   int
 
 	dynamicFileContent []byte // content of patroni.dynamic.json as last written
 	savingDynamicFile  bool   // patroni.dynamic.json is being written
@@ -180,9 +182,18 @@ func (c *Config) SetRemoteFallbackHost(host string) {
 	c.remoteFallbackHost = host
 }
 
+// SetFormerRemote sets the address at which SourceFor finds the remote cluster after standby_cluster was removed. A cluster
+// that has lost all data before its promotion has no other source.
+func (c *Config) SetFormerRemote(host string, port int) {
+	c.formerRemoteHost, c.formerRemotePort = host, port
+}
+
 // SourceFor returns the named member as a source for cloning, rewinding or probing.
 func (c *Config) SourceFor(name string) (postgres.Source, error) {
 	host, port := c.PostgresAddress(name)
+	if name == cluster.RemotePrimary && !c.StandbyCluster {
+		host, port = c.formerRemoteHost, c.formerRemotePort
+	}
 	if host == "" {
 		return postgres.Source{}, fmt.Errorf("member %q has no conn_url in the DCS", name)
 	}

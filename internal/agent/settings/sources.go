@@ -8,7 +8,7 @@ import (
 // CloneSource returns the source and the methods for cloning from a member. plain forces a base backup. Without a
 // member, only the methods that need no leader apply.
 func (c *Config) CloneSource(member string, plain bool) (src postgres.Source, err error) {
-	if member == cluster.RemotePrimary && c.Remote.Host == "" { // the remote cluster's archive
+	if member == cluster.RemotePrimary && c.StandbyCluster && c.Remote.Host == "" { // the remote cluster's archive
 		src = postgres.Source{Name: member, Remote: true}
 	} else if member != "" {
 		if src, err = c.SourceFor(member); err != nil {
