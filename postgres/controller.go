@@ -66,7 +66,10 @@ type Controller interface {
 	// id distinguishes this promotion from any other that creates the same timeline number. Unless it is empty, the new
 	// timeline's history file must contain it from the moment that the file exists. To that end, append
 	// wal.PromotionCommentLine(id) to the history file of the current timeline first. PostgreSQL copies it from there.
-	Promote(ctx context.Context, id string) error
+	//
+	// The new timeline must be minTimeline or a later one. PostgreSQL takes the first number for which it finds no history
+	// file, so write wal.SkippedTimelineHistory to each missing file before minTimeline. Standbys need those files too.
+	Promote(ctx context.Context, id string, minTimeline wal.Timeline) error
 
 	// Checkpoint runs CHECKPOINT.
 	Checkpoint(ctx context.Context) error

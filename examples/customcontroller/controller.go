@@ -109,15 +109,15 @@ func (c *Controller) WaitAccepting(ctx context.Context) error {
 }
 
 // Promote implements postgres.Controller.
-func (c *Controller) Promote(ctx context.Context, id string) error {
-	if st := c.Observe(ctx); st.Role == postgres.RoleReplica && id != "" {
-		history := filepath.Join(c.DataDir, "pg_wal", wal.HistoryFileName(st.Timeline))
-		f, err := os.OpenFile(history, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-		if err != nil {
+func (c *Controller) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
+	st := c.Observe(ctx)
+	if st.Role == postgres.RoleReplica && id != "" {
+		if err := c.writeHistoryFile(st.Timeline, os.O_APPEND, wal.PromotionCommentLine(id)); err != nil {
 			return err
 		}
-		_, err = f.WriteString(wal.PromotionCommentLine(id))
-		if err := errors.Join(err, f.Close()); err != nil {
+	}
+	for tl := st.Timeline + 1; st.Role == postgres.RoleReplica && tl < minTimeline; tl++ {
+		if err := c.writeHistoryFile(tl, os.O_EXCL, wal.SkippedTimelineHistory); err != nil && !errors.Is(err, os.ErrExist) {
 			return err
 		}
 	}
@@ -130,6 +130,15 @@ func (c *Controller) Promote(ctx context.Context, id string) error {
 		err = conn.QueryRow(ctx, "SELECT CASE WHEN pg_is_in_recovery() THEN pg_promote() ELSE true END").Scan(&promoted)
 	}
 	return err
+}
+
+func (c *Controller) writeHistoryFile(tl wal.Timeline, flag int, text string) error {
+	f, err := os.OpenFile(filepath.Join(c.DataDir, "pg_wal", wal.HistoryFileName(tl)), os.O_WRONLY|os.O_CREATE|flag, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
 }
 
 // Checkpoint implements postgres.Controller.

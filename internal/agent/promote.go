@@ -48,7 +48,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			defer n.postgres.MarkSettingsDue()
 		}
 		n.tracer.StartPhase(api.StepPromote)
-		if err := n.postgres.Promote(ctx, a.Promotion.ID); err != nil {
+		if err := n.postgres.Promote(ctx, a.Promotion.ID, a.Promotion.Timeline); err != nil {
 			return err
 		}
 		n.tasks.clearStepDown()

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/fakepg"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // others returns the members other than the leader, sorted by name.
@@ -112,8 +113,8 @@ type crashing struct {
 	then  func()
 }
 
-func (c *crashing) Promote(ctx context.Context, id string) error {
-	if err := c.Fake.Promote(ctx, id); err != nil || !c.armed.Swap(false) {
+func (c *crashing) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
+	if err := c.Fake.Promote(ctx, id, minTimeline); err != nil || !c.armed.Swap(false) {
 		return err
 	}
 	c.then()

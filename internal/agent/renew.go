@@ -103,8 +103,7 @@ func (n *Node) shortenLeaseAndPauseClients(ctx context.Context) {
 }
 
 // updatedLeaseMetadata returns the new lease metadata, or nil if it is unchanged. The metadata holds the ID of the
-// promotion that this node is about to make or has made. Members need it because two independent promotions can choose
-// the same timeline ID (hazard B10).
+// promotion that this node is about to make or has made. An announcement also reserves the timeline ID (hazard B10).
 func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage {
 	metadata, ok := n.lease.Metadata()
 	if !ok {

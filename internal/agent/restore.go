@@ -37,7 +37,8 @@ func (n *Node) commitRestore(ctx context.Context, r cluster.Restore) error {
 	forked := n.server.Replacement
 	branch := ancestry.Branch{History: forked.History, Promotions: ancestry.PromotionsIn(forked.History)}
 	// The flush positions are dropped. They lie on the abandoned branch, and every member would seem to have lost WAL.
-	metadata, err := json.Marshal(ancestry.WithPromotion(cluster.LeaseMetadata{}, r.Fork, branch))
+	old, _ := n.lease.Metadata()
+	metadata, err := json.Marshal(ancestry.WithPromotion(cluster.LeaseMetadata{HighestTimeline: old.HighestTimeline}, r.Fork, branch))
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -62,7 +63,7 @@ type blockingServer struct {
 	end chan struct{}
 }
 
-func (s blockingServer) Promote(context.Context, string) error {
+func (s blockingServer) Promote(context.Context, string, wal.Timeline) error {
 	<-s.end
 	return errors.New("too late")
 }

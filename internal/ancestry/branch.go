@@ -1,7 +1,7 @@
 // Package ancestry determines how the WAL of two servers is related, and maintains the list of promotions that the
 // leader publishes in the lease metadata.
 //
-// Timeline IDs alone cannot do this, because two servers that are promoted independently choose the same ID. Every
+// Timeline IDs alone cannot do this, because servers that share no lease record can choose the same ID. Every
 // promotion by pgregent therefore has a unique ID. The package performs no I/O.
 package ancestry
 
@@ -46,7 +46,7 @@ func allPromotions(h wal.History) (all []cluster.Promotion) {
 		if i+1 < len(h.Switches) {
 			next = h.Switches[i+1].Timeline
 		}
-		all = append(all, cluster.Promotion{Timeline: next, LSN: s.LSN, ID: s.PromotionID})
+		all = append(all, cluster.Promotion{Timeline: next, LSN: s.LSN, ID: s.PromotionID, Skipped: next - s.Timeline - 1})
 	}
 	return all
 }

@@ -39,6 +39,10 @@ func Lineage(n cluster.LeaseMetadata) []cluster.Promotion {
 // about to make. Promotion becomes p, and Promotions becomes the earlier promotions in the history of local. If that
 // drops the previous Promotion, the old metadata is kept in Before, so that it can be restored if p never happens.
 func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) cluster.LeaseMetadata {
+	n.HighestTimeline = max(n.HighestTimeline, n.Promotion.Timeline, local.History.Tip)
+	if p.ID != "" {
+		n.HighestTimeline = max(n.HighestTimeline, p.Timeline)
+	}
 	line := slices.DeleteFunc(slices.Clone(local.Promotions), func(old cluster.Promotion) bool {
 		_, on := local.History.StartLSN(old.Timeline)
 		return !on || old.Timeline >= p.Timeline
@@ -52,11 +56,11 @@ func WithPromotion(n cluster.LeaseMetadata, p cluster.Promotion, local Branch) c
 		n.Before = &cluster.LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 			Discarded: n.Discarded, Before: before}
 	}
-	// A promotion can end on a later timeline than the one published for it, after the server has replayed further
+	// A promotion can begin on a later timeline than the one published for it, after the server has replayed further
 	// timelines from the archive or its old upstream. Those may have no promotion IDs. They are listed, because a
 	// member whose WAL continues past their switch points must not be promoted (invariant I12).
-	skippedTimelines := n.Promotion.ID == p.ID && n.Promotion.Timeline < p.Timeline
-	if n.StandbyLeader || len(n.RemotePromotions) > 0 || skippedTimelines {
+	replayedTimelines := n.Promotion.ID == p.ID && n.Promotion.Parent() < p.Parent()
+	if n.StandbyLeader || len(n.RemotePromotions) > 0 || replayedTimelines {
 		n.RemotePromotions = remotePromotions(local.History, append(slices.Clip(line), p))
 	}
 	n.Discarded = discardedPromotionIDs(n, append(slices.Clip(local.Promotions), p))
@@ -155,7 +159,7 @@ func truncateBeforeChain(n *cluster.LeaseMetadata, maximum int) *cluster.LeaseMe
 }
 
 // WithoutLatestPromotion returns the lease metadata as it was before the leader published Promotion. Use it if that
-// promotion never happened.
+// promotion never happened. Its timeline ID stays reserved.
 func WithoutLatestPromotion(n cluster.LeaseMetadata) cluster.LeaseMetadata {
 	if n.Before == nil { // Publishing the promotion dropped no earlier one.
 		return popPromotion(n)

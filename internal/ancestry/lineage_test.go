@@ -38,6 +38,7 @@ func TestReplacedLineageIsKept(t *testing.T) {
 	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 9}}
 	announced := WithPromotion(old, cluster.Promotion{Timeline: 2, LSN: 9, ID: "3-c/s"}, behind)
 	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 9, ID: "3-c/s"}}, Lineage(announced))
+	old.HighestTimeline = 3 // It never decreases.
 	require.Equal(t, old, WithoutLatestPromotion(announced))
 
 	again := WithPromotion(announced, cluster.Promotion{Timeline: 2, LSN: 9, ID: "4-d/s"}, behind)

@@ -330,6 +330,9 @@ type LeaseMetadata struct {
 	// Promotion is the cluster's latest known promotion. The lease holder publishes it before promoting, with the
 	// lowest timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
 	Promotion Promotion `json:"promotion,omitzero"`
+	// HighestTimeline is the highest timeline ID that a holder has announced or run on. It never decreases for a
+	// database system, even if the promotion is withdrawn or abandoned.
+	HighestTimeline wal.Timeline `json:"highest_timeline,omitempty"`
 	// Promotions holds at most ancestry.MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
 	// IgnoredSyncVersion is the version of the sync key when Promotion was published, if that key did not name the promoted

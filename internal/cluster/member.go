@@ -26,8 +26,8 @@ func (m Member) HostPort() (host string, port int) {
 	return u.Hostname(), int(p)
 }
 
-// Timeline returns the cluster's current timeline according to the key: the last ended timeline plus one, 1 if the
-// history is empty, or 0 if the key is absent or unreadable.
+// Timeline returns a lower bound of the cluster's current timeline, which the key does not name: the last ended timeline
+// plus one, 1 if the history is empty, or 0 if the key is absent or unreadable.
 func (h History) Timeline() wal.Timeline {
 	switch {
 	case !h.Present || h.Err != nil:

@@ -13,7 +13,12 @@ type Promotion struct {
 	Timeline wal.Timeline `json:"timeline"`
 	LSN      wal.LSN      `json:"lsn"` // where Timeline begins
 	ID       string       `json:"id"`
+	// Skipped is how many timeline IDs lie between the parent timeline and Timeline.
+	Skipped wal.Timeline `json:"skipped,omitempty"`
 }
+
+// Parent returns the timeline that the promotion ends.
+func (p Promotion) Parent() wal.Timeline { return p.Timeline - p.Skipped - 1 }
 
 // Member returns the name of the promoted member, or "" if the ID does not contain it.
 func (p Promotion) Member() string {

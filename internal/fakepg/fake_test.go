@@ -62,7 +62,7 @@ func TestFakeLife(t *testing.T) {
 		a.WriteWAL(50)
 		pa.Signal(syscall.SIGKILL)
 		<-pa.Exited()
-		if err := b.Promote(ctx, ""); err != nil {
+		if err := b.Promote(ctx, "", 0); err != nil {
 			t.Fatal(err)
 		}
 		b.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
@@ -116,7 +116,7 @@ func TestFakeFaults(t *testing.T) {
 		f.DelayMethod("Promote", time.Hour)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := f.Promote(ctx, ""); !errors.Is(err, context.DeadlineExceeded) {
+		if err := f.Promote(ctx, "", 0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("promote: %v", err)
 		}
 		f.UpdateState(func(s *fakepg.FakeState) { s.Hung, s.StartupDelay = true, 0 })

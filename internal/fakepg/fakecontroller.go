@@ -366,14 +366,14 @@ func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) 
 }
 
 // Promote implements postgres.Controller.
-func (f *Fake) Promote(ctx context.Context, id string) error {
+func (f *Fake) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
 	return f.runServerCall(ctx, "Promote", "", func(s *FakeState) {
 		if s.Role == postgres.RolePrimary {
 			return
 		}
 		s.History.Switches = append(slices.Clone(s.History.Switches),
 			wal.Switch{Timeline: s.Timeline, LSN: s.LSN, Reason: "no recovery target specified", PromotionID: id})
-		s.Timeline++
+		s.Timeline = max(s.Timeline+1, minTimeline)
 		s.History.Tip, s.Role, s.Control, s.HasStandbySignal = s.Timeline, postgres.RolePrimary, postgres.ControlInProduction,
 			false
 	})

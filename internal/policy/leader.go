@@ -111,9 +111,7 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("acquired the lease (epoch %d); promoting PostgreSQL at %v",
 		v.Lease.Epoch, v.Server.Branch.End)}
-	p := nextPromotion(v)
-	p.ID = uniquePromotionID(v, p.Timeline)
-	announced := v.Lease.Metadata.Promotion.ID == p.ID && v.Lease.Metadata.Promotion.Timeline == p.Timeline
+	p, announced := promotionToMake(v)
 	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		d.Detail = "releasing the lease instead of promoting: " + v.LastTask.Failed
 		return abandonPromotion(v, c, d, v.LastTask.Failed)
@@ -150,7 +148,7 @@ func decidePromotion(v View, c Config) Decision {
 		return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
 	}
 	// The promotion is written to the lease record before it happens. Otherwise a primary that failed right after it would
-	// leave WAL that cannot be told from its successor's, which gets the same timeline ID.
+	// leave a timeline whose ID its successor uses again.
 	if !announced {
 		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
 		d.Actions, d.Wake = []Action{Renew{Announce: p}}, leaderlessCycleInterval
@@ -163,6 +161,21 @@ func decidePromotion(v View, c Config) Decision {
 		d.Actions = []Action{Fence{Why: d.Detail, StepDown: causef("its promotion failed: %s", v.LastTask.Failed)}}
 	}
 	return d
+}
+
+// promotionToMake returns the promotion of the lease holder's replica, and whether the lease record announces it. An
+// announcement stays valid while the server is on the same timeline and has not created the new one.
+func promotionToMake(v View) (p cluster.Promotion, announced bool) {
+	b := v.Server.Branch
+	p = v.Lease.Metadata.Promotion
+	isOwn := p.ID == uniquePromotionID(v, p.Timeline) && !v.Lease.Metadata.StandbyLeader // A rewind may have undone it.
+	if isOwn && p.Parent() == b.End.Timeline && !ancestry.HasPromotion(b.Promotions, p.ID) {
+		p.LSN = b.End.LSN
+		return p, true
+	}
+	p = nextPromotion(v)
+	p.ID = uniquePromotionID(v, p.Timeline)
+	return p, false
 }
 
 // uniquePromotionID returns the ID of this node's promotion to the given timeline. The ID tells promotions apart that
@@ -193,10 +206,21 @@ func whyPromotionDiverges(v View, p cluster.Promotion, announced bool) Cause {
 	return whyDiverged(v)
 }
 
-// nextPromotion returns the timeline and LSN at which this replica would be promoted. The ID is not set.
+// nextPromotion returns the timeline and LSN that this replica would announce for its promotion. The ID is not set.
+//
+// Safety: every member announces its timeline before it creates it, by a compare-and-swap of the record that it has read
+// here. So no two promotions under one record share a timeline ID, and PostgreSQL's own comparison of timelines keeps a
+// standby from mixing their WAL, even without its agent (invariant I10). The other sources cover Patroni members and a
+// lost record, as far as this node knows of them.
 func nextPromotion(v View) cluster.Promotion {
-	end := v.Server.Branch.End
-	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
+	end, meta := v.Server.Branch.End, v.Lease.Metadata
+	highest := max(end.Timeline, meta.HighestTimeline, meta.Promotion.Timeline, v.Cluster.History.Timeline())
+	for _, p := range v.Peers {
+		if !p.Superseded {
+			highest = max(highest, p.End.Timeline)
+		}
+	}
+	return cluster.Promotion{Timeline: highest + 1, LSN: end.LSN, Skipped: highest - end.Timeline}
 }
 
 // abandonPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may

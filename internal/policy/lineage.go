@@ -11,9 +11,9 @@ import (
 // The cluster's lineage is the WAL history that each of its primaries has continued. A member that has diverged from it
 // must not become the leader, however far its own WAL extends, because the commits of later primaries would be lost.
 //
-// Timeline IDs do not identify that history: two standbys that are promoted one after the other can both get timeline 2.
-// Each promotion therefore has a unique ID, which is written to the lease record beforehand (the promotion is announced)
-// and to the new timeline's history file.
+// Timeline IDs identify that history only under one lease record: a Patroni member, a remote cluster or a restored DCS can
+// use one again. Each promotion therefore has a unique ID, which is written to the lease record beforehand (the promotion
+// is announced) and to the new timeline's history file.
 
 // leaseRecordHasLineage reports whether the lease record describes the cluster's WAL history. It does not if it was
 // deleted, or if no pgregent member has been the leader yet.
@@ -50,8 +50,8 @@ func (s Server) mayReceiveWAL() bool { return s.Upstream != NoUpstream || s.Stre
 // neither has a promotion.
 func latestRecordedTimeline(v View) wal.Timeline {
 	known := v.Lease.Metadata.Promotion.Timeline
-	if lines := v.Cluster.History.Lines; len(lines) > 0 {
-		known = max(known, lines[len(lines)-1].Timeline+1)
+	if h := v.Cluster.History; len(h.Lines) > 0 {
+		known = max(known, h.Timeline())
 	}
 	return known
 }
@@ -238,9 +238,11 @@ func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Po
 			return causef("its data predates the restore in place that began timeline %d", p.Timeline)
 		}
 		if end.Timeline < p.Timeline {
+			if end.Timeline > p.Parent() {
+				return causef("its timeline %d is not part of the cluster's history", end.Timeline)
+			}
 			if end.LSN > p.LSN {
-				return causef("its WAL has diverged: timeline %d ends at %v, past %v, where the cluster "+
-					"switched to timeline %d",
+				return causef("its WAL has diverged: timeline %d ends at %v, past %v, where the cluster switched to timeline %d",
 					end.Timeline, end.LSN, p.LSN, p.Timeline)
 			}
 			continue
@@ -253,7 +255,7 @@ func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Po
 	}
 	for _, p := range meta.RemotePromotions {
 		begin, on := h.StartLSN(p.Timeline)
-		passedSwitch := end.Timeline < p.Timeline && end.LSN > p.LSN
+		passedSwitch := end.Timeline < p.Timeline && (end.LSN > p.LSN || end.Timeline > p.Parent())
 		sameSwitch := on && begin == p.LSN && promotionID(local, p.Timeline) == p.ID
 		otherSwitch := end.Timeline >= p.Timeline && h.Known() && !sameSwitch
 		if p.Timeline > confirmed && (passedSwitch || otherSwitch) {

@@ -120,7 +120,7 @@ func whyNoQuorum(v View, c Config) Cause {
 		case mayHaveNewerBranch(v, p, v.Server.Branch):
 		case hasNoCommitMissingHere(v, p):
 			have++
-		case peerHasNoData(v, p) || onReusedTimelineID(v, p):
+		case peerHasNoData(v, p) || onReplacedTimeline(v, p):
 			unusable++
 		}
 	}
@@ -256,12 +256,15 @@ func onAbandonedBranch(v View, p Peer) bool {
 	})
 }
 
-// onReusedTimelineID reports whether a member's WAL ends on a timeline whose ID this node has used again, for a
+// onReplacedTimeline reports whether a member's WAL ends on a timeline whose ID this node has skipped or used again, for a
 // promotion in a later epoch. This node had every acknowledged commit at that time.
-func onReusedTimelineID(v View, p Peer) bool {
-	ours := cluster.Promotion{ID: promotionID(v.Server.Branch.Promotions, p.End.Timeline)}
+func onReplacedTimeline(v View, p Peer) bool {
 	theirs := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}
-	wasReplacedHere := ours.Member() == v.Self.Name && theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
+	wasReplacedHere := slices.ContainsFunc(v.Server.Branch.Promotions, func(ours cluster.Promotion) bool {
+		coversID := ours.Parent() < p.End.Timeline && p.End.Timeline <= ours.Timeline
+		isLater := theirs.Epoch() != 0 && theirs.Epoch() < ours.Epoch()
+		return coversID && isLater && ours.Member() == v.Self.Name
+	})
 	return wasReplacedHere && peerWALEndIsFinal(v, p) && !knowsLaterTimeline(p)
 }
 

@@ -76,8 +76,8 @@ func (p *Postgres) Reload(ctx context.Context) error {
 }
 
 // Promote yields the host while it calls [postgres.Controller.Promote].
-func (p *Postgres) Promote(ctx context.Context, id string) error {
-	return CallErr(p.host, func() error { return p.controller.Promote(ctx, id) })
+func (p *Postgres) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
+	return CallErr(p.host, func() error { return p.controller.Promote(ctx, id, minTimeline) })
 }
 
 // Checkpoint yields the host while it calls [postgres.Controller.Checkpoint].

@@ -70,7 +70,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.must(os.WriteFile(status+".ready", nil, 0o600))
 	b.must(atomicfile.Remove(status + ".done"))
 
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
 	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History

@@ -70,9 +70,9 @@ func TestUnmountedTablespace(t *testing.T) {
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	mount = unmount(t, tsB)
 	require.Contains(t, b.Observe(ctx).Incomplete, tsB)
-	require.ErrorIs(t, b.Promote(ctx, ""), postgres.ErrIncomplete)
+	require.ErrorIs(t, b.Promote(ctx, "", 0), postgres.ErrIncomplete)
 	mount()
-	b.must(b.Promote(ctx, ""))
+	b.must(b.Promote(ctx, "", 0))
 	b.must(b.Checkpoint(ctx))
 
 	mount = unmount(t, tsB)

@@ -149,7 +149,7 @@ func testCopyTargets(t *testing.T, major string) {
 	r.proc.Stop(syscall.SIGINT)
 	r.parameters.Parameters["max_connections"] = "150"
 	r.start(postgres.RoleReplica, r.parameters, postgres.Upstream{})
-	r.must(r.Promote(ctx, "test"))
+	r.must(r.Promote(ctx, "test", 0))
 	location := t.TempDir()
 	r.run("BEGIN; CREATE TABLE gone (n int); DROP TABLE gone; TRUNCATE t; INSERT INTO t VALUES (4); PREPARE TRANSACTION 'p'")
 	xid, err := strconv.ParseUint(r.sql("SELECT transaction FROM pg_prepared_xacts"), 10, 32)

@@ -77,7 +77,7 @@ func TestPromoteCancelled(t *testing.T) {
 	b := newRig(t, "15", nil).follow(a)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := b.Promote(ctx, ""); !errors.Is(err, context.Canceled) {
+	if err := b.Promote(ctx, "", 0); !errors.Is(err, context.Canceled) {
 		t.Errorf("Promote with a canceled context: %v", err)
 	}
 	if fsutil.Exists(b.dir.Join("promote")) {

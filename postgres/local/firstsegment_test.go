@@ -30,7 +30,7 @@ func TestCrashInFirstSegment(t *testing.T) {
 		standby.proc.Kill()
 	}
 	promoted.waitRows(primary)
-	require.NoError(t, promoted.Promote(t.Context(), "abandoned"))
+	require.NoError(t, promoted.Promote(t.Context(), "abandoned", 0))
 
 	segment := func(timeline wal.Timeline) string { return wal.SegmentName(timeline, lastCommit, segmentSize) }
 	receive := func(r *rig, names ...string) {
@@ -52,7 +52,7 @@ func TestCrashInFirstSegment(t *testing.T) {
 		receive(standby, wal.HistoryFileName(2), segment(2))
 		lose(standby, torn, page+sectorSize, page+2*sectorSize)
 		standby.start(postgres.RoleReplica, standby.settings(), postgres.Upstream{})
-		require.NoError(t, standby.Promote(t.Context(), ""), "a page of %s is torn", torn)
+		require.NoError(t, standby.Promote(t.Context(), "", 0), "a page of %s is torn", torn)
 		require.Equal(t, "1000", standby.sql("SELECT count(*) FROM public.acknowledged"), "a page of %s is torn", torn)
 	}
 

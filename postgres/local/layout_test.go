@@ -167,7 +167,7 @@ func TestConfigDir(t *testing.T) {
 	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
 	a.must(a.Rewind(t.Context(), b.source(), nil))
 	a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{Name: "b", Host: "127.0.0.1", Port: b.port})
@@ -207,7 +207,7 @@ func TestCrashedReplica(t *testing.T) {
 	b := newRig(t, "15", nil).follow(a)
 	c := newRig(t, "15", nil).follow(a)
 	a.proc.Stop(syscall.SIGINT)
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	up := postgres.Upstream{Name: "b", Host: "127.0.0.1", Port: b.port}
 	if done, err := c.Configure(t.Context(), c.settings(), postgres.RoleReplica, up); err != nil || !done.Changed {
 		t.Fatal(done, err)

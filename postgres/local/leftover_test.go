@@ -45,7 +45,7 @@ func TestLeftoverRecoverySettings(t *testing.T) {
 	follows(b, a, "a clone")
 
 	a.proc.Stop(syscall.SIGINT)
-	b.must(b.Promote(ctx, ""))
+	b.must(b.Promote(ctx, "", 0))
 	follows(a, b, "a demoted primary")
 
 	a.proc.Stop(syscall.SIGINT)

@@ -38,7 +38,7 @@ func TestRejoinWithReusedPID(t *testing.T) {
 	a.start(postgres.RolePrimary, settings, postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
 	b := newRig(t, major, nil).follow(a)
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	a.sql("CREATE TABLE public.diverged ()")
 	a.proc.Kill()
 	reusePID(a.dir.Join("postmaster.pid"))

@@ -77,7 +77,7 @@ func failOver(t *testing.T, a, b *rig, sync func()) {
 	a.sql("INSERT INTO public.t VALUES (4711)")
 	b.waitRows(a)
 	a.proc.Stop(syscall.SIGINT)
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	got := b.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL) WHERE data LIKE '%4711%'")
 	if got != "1" {
 		t.Errorf("after the failover the consumer receives the unconsumed change %s times", got)

@@ -134,7 +134,7 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 	a, repo := archived(t)
 	a.proc.Stop(syscall.SIGINT)
 	a.start(postgres.RoleReplica, repo.settings(a.settings()), postgres.Upstream{})
-	a.must(a.Promote(t.Context(), "")) // the backup is of timeline 2, and lacks its history
+	a.must(a.Promote(t.Context(), "", 0)) // the backup is of timeline 2, and lacks its history
 	repo.run("backup", "--type=full")
 	a.archives()
 	next := newRig(t, "15", nil)
@@ -151,7 +151,7 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 	}))
 	require.Nil(t, a.proc, "the source must fail during the clone")
 	require.EqualValues(t, 2, b.Observe(t.Context()).Control.TimelineHistory.Tip)
-	next.must(next.Promote(t.Context(), ""))
+	next.must(next.Promote(t.Context(), "", 0))
 	b.streamsFrom(next)
 }
 

@@ -58,7 +58,7 @@ func (r *rig) requireStartRefused(role postgres.Role, up postgres.Upstream) {
 func TestPagesAheadOfWAL(t *testing.T) {
 	a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	b := newRig(t, postgrestest.NewestVersion(), nil).follow(a)
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	a.sql("CREATE TABLE public.diverged ()")
 	rollBack := a.snapshotWAL()
 	a.sql(evictingInsert)
@@ -79,7 +79,7 @@ func TestLeaderRevealsLostWAL(t *testing.T) {
 	rollBack := a.snapshotWAL()
 	sent := a.flushed("CREATE TABLE public.sent ()")
 	b.until("the standby has the table", func(s postgres.Status) bool { return s.Replayed >= sent })
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	a.sql(evictingInsert)
 	rollBack()
 	a.wal.AwaitFlushPositionSaved()

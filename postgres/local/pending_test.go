@@ -94,7 +94,7 @@ func TestNothingPendingAfterPromotion(t *testing.T) {
 	r.must(r.Clone(ctx, source.source(), nil))
 	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: source.port})
 	r.until("the replica streams", func(st postgres.Status) bool { return st.Streaming })
-	r.must(r.Promote(ctx, ""))
+	r.must(r.Promote(ctx, "", 0))
 	_, err := r.Configure(ctx, r.settings(), postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)
 	if got := r.sql("SELECT count(*) FROM pg_settings WHERE pending_restart"); got == "0" {

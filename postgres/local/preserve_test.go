@@ -45,7 +45,7 @@ func TestRewindPreservesFiles(t *testing.T) {
 			a.sql("INSERT INTO public.grown SELECT generate_series(1, 1000)")
 			a.proc.Kill()
 			b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-			b.must(b.Promote(t.Context(), ""))
+			b.must(b.Promote(t.Context(), "", 0))
 			b.sql("DROP TABLE public.dropped")
 			b.sql("DROP DATABASE dropped")
 			for _, r := range []*rig{a, b} {

@@ -194,7 +194,7 @@ func testPrewarm(t *testing.T, major string) {
 			return b.sql("SELECT pg_last_wal_replay_lsn() >= '"+end+"'") == "t"
 		})
 		a.proc.Stop(syscall.SIGQUIT)
-		require.NoError(t, b.Promote(t.Context(), ""))
+		require.NoError(t, b.Promote(t.Context(), "", 0))
 		require.Len(t, b.prewarmFunctions(), 3)
 		require.NoError(t, b.CleanUpPrewarm(t.Context()))
 		require.Empty(t, b.prewarmFunctions())

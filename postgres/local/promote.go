@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/shutdown"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 // Like pg_promote, it writes the promote file and sends a signal. It then polls the server's files instead of using
 // SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
-func (s *Server) Promote(ctx context.Context, id string) (err error) {
+func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timeline) (err error) {
 	defer op.WrapError(&err, "promote")
 	pid, err := s.dir.PostmasterPID()
 	if err != nil {
@@ -54,7 +55,7 @@ func (s *Server) Promote(ctx context.Context, id string) (err error) {
 		return err
 	}
 	defer s.archiver.BypassHungRestoreDuringPromotion(ctx)()
-	if err := s.archiver.SkipArchivedTimelineNumbers(ctx, timelines.LatestInControl(c)); err != nil {
+	if err := s.archiver.SkipUsedTimelineNumbers(ctx, timelines.LatestInControl(c), minTimeline); err != nil {
 		return err
 	}
 	if err := timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), id); err != nil {

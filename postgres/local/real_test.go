@@ -184,7 +184,7 @@ func TestOtherServer(t *testing.T) {
 	if st.Responding || !errors.Is(st.Err, pgclient.ErrWrongServer) {
 		t.Errorf("status with a foreign server: %+v", st)
 	}
-	if err := b.Promote(t.Context(), ""); err == nil {
+	if err := b.Promote(t.Context(), "", 0); err == nil {
 		t.Error("a foreign server was promoted")
 	}
 }

@@ -90,7 +90,7 @@ func TestBlockedReplay(t *testing.T) {
 				// One attempt waits for only about a second, and the agent retries, too.
 				b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(ctx) == nil })
 			}
-			b.must(b.Promote(ctx, ""))
+			b.must(b.Promote(ctx, "", 0))
 			t.Logf("took %v", time.Since(began))
 			require.NoError(t, pgsql.Exec(ctx, idle, insert))
 		})

@@ -46,7 +46,7 @@ func TestStopReceivingDuringRestore(t *testing.T) {
 	b.eventually("the standby stops receiving", func() bool { return b.StopReceiving(t.Context()) == nil })
 	b.must(os.WriteFile(b.dir.Join("repaired"), nil, 0o600))
 	b.eventually("the last hung command has ended", func() bool { return b.StopReceiving(t.Context()) == nil })
-	b.must(b.Promote(t.Context(), "test"))
+	b.must(b.Promote(t.Context(), "test", 0))
 	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.t"))
 }
 
@@ -92,6 +92,6 @@ func TestPromotionWithShortSegmentInArchive(t *testing.T) {
 	a.must(err)
 	a.must(os.WriteFile(filepath.Join(archive, segment), content[:1<<20], 0o600))
 
-	b.must(b.Promote(t.Context(), "test"))
+	b.must(b.Promote(t.Context(), "test", 0))
 	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.t"))
 }

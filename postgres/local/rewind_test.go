@@ -50,7 +50,7 @@ func divergeWithUnarchivedWAL(t *testing.T, change func(*Config)) (a, b *rig, fi
 	a.sql("SELECT pg_switch_wal()")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
 	a.must(os.WriteFile(gate, nil, 0o600))
 	return a, b, filepath.Join(archive, first), filepath.Join(archive, last)
@@ -107,8 +107,8 @@ func TestSameTimelineElsewhere(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b, c := newRig(t, "15", nil).follow(a), newRig(t, "15", nil).follow(a)
 	a.proc.Stop(syscall.SIGINT)
-	b.must(b.Promote(t.Context(), ""))
-	b.must(c.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
+	b.must(c.Promote(t.Context(), "", 0))
 	for _, at := range []struct {
 		*rig
 		other wal.Timeline
@@ -171,7 +171,7 @@ func TestRewindImpossible(t *testing.T) {
 	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
 	a.reconfigure(func(c *Config) { c.RewindOptions = []string{"--no-such-option"} })
 	before := a.Observe(t.Context())
@@ -218,7 +218,7 @@ func TestRewindKilled(t *testing.T) {
 	a.sql("CREATE TABLE public.lost AS SELECT generate_series(1, 1000) AS i")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.slotsAt(map[string]wal.LSN{"a": 0})) // retain the WAL since the fork
 	b.sql("CREATE TABLE public.big AS SELECT generate_series(1, 300000) AS i, repeat('x', 100) AS t")
 	b.must(b.Checkpoint(t.Context()))
@@ -280,7 +280,7 @@ func TestRewindWithoutWAL(t *testing.T) {
 	s := b.settings()
 	s.Parameters["wal_keep_size"], s.Parameters["max_wal_size"], s.Parameters["min_wal_size"] = "16MB", "2MB", "2MB"
 	b.start(postgres.RoleReplica, s, postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.sql("CREATE TABLE public.big AS SELECT generate_series(1, 500000) AS i")
 	for range 3 {
 		b.must(b.Checkpoint(t.Context()))
@@ -311,7 +311,7 @@ func TestRewindWithDamagedWAL(t *testing.T) {
 	a.sql("CREATE TABLE public.lost ()")
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
 	f, err := os.OpenFile(a.dir.WALFile(wal.SegmentName(1, damaged, size)), os.O_WRONLY, 0)
 	a.must(err)
@@ -333,7 +333,7 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 	promoteAgain := func(id string) {
 		a.proc.Stop(syscall.SIGINT)
 		a.start(postgres.RoleReplica, a.settings(), postgres.Upstream{})
-		a.must(a.Promote(t.Context(), id))
+		a.must(a.Promote(t.Context(), id, 0))
 	}
 	hasIDs := func(h wal.History, ids ...string) bool {
 		return slices.EqualFunc(h.Switches, ids, func(s wal.Switch, id string) bool { return s.PromotionID == id })
@@ -370,7 +370,7 @@ func TestRewindFromTimelineUnknownToControlFile(t *testing.T) {
 	promoted.waitRows(a)
 	standby.waitRows(a)
 	standby.proc.Kill()
-	promoted.must(promoted.Promote(t.Context(), ""))
+	promoted.must(promoted.Promote(t.Context(), "", 0))
 	a.sql("CREATE TABLE public.after AS SELECT generate_series(1, 1000)")
 	history, err := datadir.ReadTimelineHistory(promoted.dir.Path, 2)
 	require.NoError(t, err)

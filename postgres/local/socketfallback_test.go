@@ -65,6 +65,6 @@ func TestRejectedPasswordFallsBackToSocket(t *testing.T) {
 	require.NotEmpty(t, problem.Find(st.Problems, problem.PasswordRejected).Code)
 	require.Empty(t, problem.Find(st.Problems, problem.PromotionBlocked).Code)
 	require.Equal(t, settings.Parameters["unix_socket_directories"], r.SuperuserConnParams()["host"])
-	r.must(r.Promote(t.Context(), ""))
+	r.must(r.Promote(t.Context(), "", 0))
 	r.must(r.Checkpoint(t.Context()))
 }

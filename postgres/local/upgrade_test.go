@@ -255,7 +255,7 @@ func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget
 	b.waitRows(a)
 	want = a.upgradeDigest()
 	a.proc.Kill()
-	b.must(b.Promote(ctx, ""))
+	b.must(b.Promote(ctx, "", 0))
 	require.Equal(t, want, b.upgradeDigest())
 	require.Equal(t, "0", b.sql("SELECT count(*) FROM public.transient"))
 	b.sqlIn("postgres", "INSERT INTO transient VALUES (1); INSERT INTO spaced (toasted) VALUES ('after the failover')")
@@ -361,7 +361,7 @@ func testUpgradeKeepsFailoverSlot(t *testing.T, from string, target postgres.Upg
 	require.Equal(t, "kept", b.sql("SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE synced AND NOT temporary"))
 	b.waitRows(a)
 	a.proc.Kill()
-	b.must(b.Promote(ctx, ""))
+	b.must(b.Promote(ctx, "", 0))
 	b.sql("INSERT INTO public.t VALUES (2)")
 	require.Equal(t, "2", b.sql("SELECT count(*) FROM pg_logical_slot_get_changes('kept', NULL, NULL) WHERE data LIKE '%INSERT%'"))
 }

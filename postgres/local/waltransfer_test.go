@@ -67,7 +67,7 @@ func testWALTransfer(t *testing.T, major string) {
 		require.NoError(t, b.AppendWAL(bounded, from, end.LSN, data))
 		require.Equal(t, end, b.Observe(ctx).Position())
 	}
-	b.must(b.Promote(ctx, ""))
+	b.must(b.Promote(ctx, "", 0))
 	require.Equal(t, "1000", b.sql("SELECT count(*) FROM public.unsent"))
 	require.ErrorContains(t, b.AppendWAL(ctx, from, end.LSN, data), "not a running standby")
 }

@@ -34,7 +34,7 @@ func testPrimaryStatus(t *testing.T, h Harness) {
 	n.prepareCluster()
 	checkPrimaryStatus(t, n)
 	n.must("checkpoint", n.ctl.Checkpoint(n.callContext()))
-	n.must("promote a primary", n.ctl.Promote(n.callContext(), ""))
+	n.must("promote a primary", n.ctl.Promote(n.callContext(), "", 0))
 }
 
 // checkPrimaryStatus checks the status of a running primary on timeline 1.
@@ -73,7 +73,7 @@ func checkReplicaStatus(t *testing.T, a, b *node) {
 	}
 }
 
-// testFollowNewLeader checks that after a promotion, a reload makes the other replica follow the new leader, and that
+// testFollowNewLeader checks that after a promotion that skips timelines, a reload makes the other replica follow the new leader, and that
 // Configure can keep and remove its upstream.
 func testFollowNewLeader(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
@@ -88,14 +88,14 @@ func testFollowNewLeader(t *testing.T, h Harness) {
 		t.Errorf("a replica that lost its upstream is on timeline %d", end.Timeline)
 	}
 	begin := time.Now()
-	b.must("promote", b.ctl.Promote(b.callContext(), "2-b/s"))
+	b.must("promote", b.ctl.Promote(b.callContext(), "2-b/s", 4))
 	t.Logf("promoted in %v", time.Since(begin))
 	b.queryValue("INSERT INTO t VALUES (2)")
 	st := b.ctl.Observe(b.callContext())
-	if st.Role != postgres.RolePrimary || st.Timeline != 2 || st.History.Tip != 2 || len(st.History.Switches) != 1 {
+	if st.Role != postgres.RolePrimary || st.Timeline != 4 || st.History.Tip != 4 || len(st.History.Switches) != 1 {
 		t.Errorf("after the promotion: %+v", st)
 	}
-	if id := st.History.PromotionID(2); id != "2-b/s" {
+	if id := st.History.PromotionID(4); id != "2-b/s" {
 		t.Errorf("the history attributes the new timeline to the promotion %q", id)
 	}
 	pid := c.srv.PID()
@@ -115,12 +115,12 @@ func testFollowNewLeader(t *testing.T, h Harness) {
 		err != nil {
 		t.Errorf("applying the same configuration again: %+v, %v", done, err)
 	}
-	if info, err := a.ctl.Identify(a.callContext(), c.asSource()); err != nil || !info.Replica || info.Position.Timeline != 2 ||
+	if info, err := a.ctl.Identify(a.callContext(), c.asSource()); err != nil || !info.Replica || info.Position.Timeline != 4 ||
 		len(info.History.Switches) != 1 {
 		t.Errorf("a replica identifies as %+v, %v", info, err)
 	}
 	follower := c.ctl.Observe(c.callContext())
-	if follower.Timeline != 2 || follower.History.Tip != 2 {
+	if follower.Timeline != 4 || follower.History.Tip != 4 {
 		t.Errorf("the follower is on timeline %d, history %+v", follower.Timeline, follower.History)
 	}
 	_, err = c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, postgres.Upstream{Keep: true})
@@ -130,16 +130,16 @@ func testFollowNewLeader(t *testing.T, h Harness) {
 	c.waitStreaming(b)
 	_, err = c.ctl.Configure(c.callContext(), c.settings(), postgres.RoleReplica, postgres.Upstream{})
 	c.must("remove the upstream", err)
-	c.waitFor("disconnected on timeline 2", func(st postgres.Status) bool {
-		return st.Responding && !st.Streaming && st.FollowsHost == "" && st.Timeline == 2
+	c.waitFor("disconnected on timeline 4", func(st postgres.Status) bool {
+		return st.Responding && !st.Streaming && st.FollowsHost == "" && st.Timeline == 4
 	})
 	c.stop()
 	if _, err := c.ctl.Command(c.callContext(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
 		t.Errorf("Command accepted a replica's directory as a primary without a promotion: %v", err)
 	}
 	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
-	if end, err := a.ctl.WALEnd(a.callContext()); err != nil || end != st.History.BranchPoint(2) {
-		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.BranchPoint(2))
+	if end, err := a.ctl.WALEnd(a.callContext()); err != nil || end != st.History.BranchPoint(4) {
+		t.Errorf("WALEnd of the old primary is %v, %v; the new timeline begins at %v", end, err, st.History.BranchPoint(4))
 	}
 	a.startAndWait(postgres.RoleReplica, b.asUpstreamOf(a))
 	a.waitStreaming(b)
@@ -163,7 +163,7 @@ func newDivergedCluster(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 		t.Fatal(err)
 	}
 	b.startAndWait(postgres.RoleReplica, postgres.Upstream{})
-	b.must("promote", b.ctl.Promote(b.callContext(), ""))
+	b.must("promote", b.ctl.Promote(b.callContext(), "", 0))
 	b.queryValue("INSERT INTO t VALUES (-2)")
 	// pg_rewind reads the timeline from pg_control, which shows the promotion only after a checkpoint (hazard B11).
 	b.must("checkpoint", b.ctl.Checkpoint(b.callContext()))

@@ -116,7 +116,7 @@ func testRewindNotNeeded(t *testing.T, h Harness) {
 	a.queryValue("CREATE TABLE t AS SELECT 1 AS i")
 	b.waitReplayed(a)
 	a.srv.Kill()
-	b.must("promote", b.ctl.Promote(b.callContext(), ""))
+	b.must("promote", b.ctl.Promote(b.callContext(), "", 0))
 	b.must("checkpoint", b.ctl.Checkpoint(b.callContext()))
 	b.createSlots("a")
 	before := a.ctl.Observe(a.callContext()).Control
@@ -138,7 +138,7 @@ func testConflictingTimeline(t *testing.T, h Harness) {
 	a.stop()
 	for _, n := range []*node{b, c} {
 		n.waitFor("disconnected", func(st postgres.Status) bool { return !st.Streaming })
-		n.must("promote", n.ctl.Promote(n.callContext(), ""))
+		n.must("promote", n.ctl.Promote(n.callContext(), "", 0))
 	}
 	b.queryValue("INSERT INTO t VALUES (1)")
 	c.queryValue("INSERT INTO t SELECT generate_series(1, 10000)")

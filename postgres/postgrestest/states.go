@@ -24,7 +24,7 @@ func testNotRunning(t *testing.T, h Harness) {
 	}
 	n.stop()
 	ctx := n.callContext()
-	errs := map[string]error{"promote": n.ctl.Promote(ctx, ""), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx)}
+	errs := map[string]error{"promote": n.ctl.Promote(ctx, "", 0), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx)}
 	if n.caps.Slots != nil {
 		errs["slots"] = n.syncSlots(map[string]wal.LSN{"b": 0})
 	}

@@ -104,6 +104,10 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 	return h, nil
 }
 
+// SkippedTimelineHistory is the history file of a timeline ID that a promotion skips. PostgreSQL looks for history files
+// in sequence and stops at the first gap, so the file must exist. It names no parent, so no server can switch to that timeline.
+const SkippedTimelineHistory = "# pgregent skipped this timeline\n"
+
 // PromotionCommentPrefix starts a PromotionCommentLine.
 const PromotionCommentPrefix = "# pgregent promotion "
 

@@ -209,9 +209,6 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
 		}
-		if announce.Timeline <= f.Overwritten.Timeline {
-			f.Overwritten = wal.Position{}
-		}
 		return f
 	}
 	runsPrimary := s.Responding && s.Role == postgres.RolePrimary

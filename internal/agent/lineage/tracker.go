@@ -191,8 +191,8 @@ func (p *Tracker) endBootstrapIfTakenOver() bool {
 	}
 	ownTip := max(p.InitialTimeline, 1)
 	for _, promotion := range p.LocalBranch().Promotions {
-		if promotion.Timeline == ownTip+1 && promotion.Member() == p.self.Name {
-			ownTip++
+		if promotion.Parent() == ownTip && promotion.Member() == p.self.Name {
+			ownTip = promotion.Timeline
 		}
 	}
 	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)

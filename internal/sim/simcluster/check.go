@@ -50,6 +50,9 @@ type oracle struct {
 	leaderKeyRemovedAt  time.Duration // when the leader key was last removed before its session was due to expire
 	forcedCandidate     *Node         // the member that acquired the leader key last, if a failover request named it
 
+	// announcements holds the promotions that the lease record has announced since it was last lost or reset, oldest first.
+	announcements []cluster.Promotion
+
 	// isStrictModeApplied is set once a commit has waited for a standby in strict mode, until an operator ends that mode.
 	isStrictModeApplied bool
 	// acquisitionOrder numbers the acquisitions. Unlike epochs, it does not go back when the DCS is restored.
@@ -347,6 +350,7 @@ func (w *World) checkDCSChange(s *store, by *Node, before []dcs.Item) {
 func (w *World) onOperatorOverwroteLease() {
 	t := &w.oracle
 	t.recordOverwrittenAt, t.isRecordByOperator, t.isLineageRecordLost = w.now, true, true
+	t.announcements = nil
 }
 
 // recordForcedFailover records whether a failover request names the node that is becoming the leader. The request also
@@ -370,6 +374,7 @@ func (w *World) checkLeaseRecord(before dcs.Snapshot, was, is dcs.Item) {
 	}
 	old, oldErr := w.parseLeaseRecord(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
+	w.recordAnnouncement(s, rec)
 	if s.isWriteBack {
 		if known && t.isOlderRecord(rec, old) {
 			w.reportViolation("I4", "%s replaced the record %v with its older copy %v", s.sender.host, old.Stamp(), rec.Stamp())

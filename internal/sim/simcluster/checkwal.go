@@ -2,12 +2,15 @@ package simcluster
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/diskwait"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // onPrimaryWritable is called when a server begins to accept writes.
@@ -47,6 +50,31 @@ func (w *World) onPrimaryWritable(n *Node) {
 func (w *World) onWALAdvanced(n *Node) {
 	if t := &w.oracle; t.lineageNode == n {
 		t.lineageTip = n.disk.walTip
+	}
+}
+
+// recordAnnouncement records the promotion in a lease record that a member writes. A write-back brings an earlier record
+// back, and a major upgrade empties the metadata, because the new database system begins with timeline 1.
+func (w *World) recordAnnouncement(s *inFlightLeaseStep, rec lease.Record) {
+	t := &w.oracle
+	if s.isWriteBack || len(rec.Metadata) <= len("{}") {
+		t.announcements = nil
+	}
+	metadata, _ := cluster.ParseLeaseMetadata(rec.Metadata)
+	p := cluster.Promotion{Timeline: metadata.Promotion.Timeline, ID: metadata.Promotion.ID}
+	if p.ID != "" && !slices.Contains(t.announcements, p) {
+		t.announcements = append(t.announcements, p)
+	}
+}
+
+// checkTimelineIsNew checks I10: a promotion creates no timeline that its lease record had announced for another one.
+func (w *World) checkTimelineIsNew(n *Node, id string, created wal.Timeline) {
+	all := w.oracle.announcements
+	own := slices.IndexFunc(all, func(p cluster.Promotion) bool { return p.ID == id })
+	for _, earlier := range all[:max(own, 0)] {
+		if earlier.Timeline == created {
+			w.reportViolation("I10", "%s creates timeline %d, which the lease record has announced for promotion %s", n.host, created, earlier.ID)
+		}
 	}
 }
 

@@ -451,7 +451,7 @@ func (c *controller) replaceWithBaseBackup(ctx context.Context, src *Node) error
 // dataSize returns the size of the node's data in bytes.
 func (n *Node) dataSize() uint64 { return cmp.Or(n.dataSizeMB, 1500) << 20 }
 
-func (c *controller) Promote(ctx context.Context, id string) error {
+func (c *controller) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
 	c.a.checkSchedulerYielded("Controller.Promote")
 	if err := c.awaitPageLoads(ctx); err != nil {
 		return err
@@ -459,7 +459,7 @@ func (c *controller) Promote(ctx context.Context, id string) error {
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
-	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, id, done) })
+	return c.a.awaitServerOp(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, id, minTimeline, done) })
 }
 
 // SyncSlots creates the physical slots. The model drops none, which can only let more replicas stream.

@@ -39,7 +39,7 @@ func TestTwoPromotionsShareTimelineID(t *testing.T) {
 	a, b := standby(w, "a", base), standby(w, "b", base)
 	for _, n := range []*Node{a, b} {
 		n.isPatroni = true // skips the lease checks
-		n.pgPromote(0, "", func(err error) {
+		n.pgPromote(0, "", 0, func(err error) {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,14 +73,14 @@ func TestPromotionSeesHistories(t *testing.T) {
 	base := initialWALRecord("1")
 	a, b := standby(w, "a", base), standby(w, "b", base.append(500)) // b is beyond where a will fork
 	a.isPatroni, b.isPatroni = true, true
-	a.pgPromote(0, "", func(error) {})
+	a.pgPromote(0, "", 0, func(error) {})
 	w.Run(time.Second)
 	b.setUpstream("a") // cannot stream, but the history file comes first
 	w.Run(time.Second)
 	if b.pg.streaming {
 		t.Fatal("b streams although it is past the fork")
 	}
-	b.pgPromote(0, "", func(error) {})
+	b.pgPromote(0, "", 0, func(error) {})
 	w.Run(time.Second)
 	if got := b.disk.walTip.branch.tli; got != 3 {
 		t.Errorf("b chose timeline %d, want 3", got)

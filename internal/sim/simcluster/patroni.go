@@ -182,7 +182,7 @@ func (p *patroni) stopServer() {
 
 func (p *patroni) promote() {
 	if p.preparePromotion() {
-		_ = p.awaitServerOp(context.Background(), func(done func(error)) { p.n.pgPromote(0, "", done) })
+		_ = p.awaitServerOp(context.Background(), func(done func(error)) { p.n.pgPromote(0, "", 0, done) })
 	}
 }
 

@@ -218,7 +218,7 @@ func (n *Node) finishStartOrPromotion(err error) {
 }
 
 // pgPromote promotes the running replica.
-func (n *Node) pgPromote(epoch uint64, id string, done func(error)) {
+func (n *Node) pgPromote(epoch uint64, id string, minTimeline wal.Timeline, done func(error)) {
 	w := n.w
 	if n.pg.state != pgRunning || n.pg.isPrimary {
 		done(errPostmasterExited)
@@ -235,7 +235,8 @@ func (n *Node) pgPromote(epoch uint64, id string, done func(error)) {
 		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
-		n.disk.newestTimeline = max(n.disk.newestTimeline, n.disk.walTip.branch.tli) + 1
+		n.disk.newestTimeline = max(n.disk.newestTimeline+1, n.disk.walTip.branch.tli+1, minTimeline)
+		w.checkTimelineIsNew(n, id, n.disk.newestTimeline)
 		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline)
 		switches := n.disk.walTip.branch.history.Switches
 		switches[len(switches)-1].PromotionID = id

@@ -33,7 +33,7 @@ func addRemoteClusterServers(a *arguments) {
 
 // promoteRemote promotes a remote server.
 func promoteRemote(n *Node) {
-	n.pgPromote(0, cluster.PromotionID(1, n.name, n.w.now.String()), func(error) {})
+	n.pgPromote(0, cluster.PromotionID(1, n.name, n.w.now.String()), 0, func(error) {})
 }
 
 // demoteRemote shuts a remote server down cleanly and starts it as a replica of a local member.

@@ -31,9 +31,14 @@ const (
 	hangTimeout = 15 * time.Second
 )
 
-// SkipArchivedTimelineNumbers makes the next promotion of a server on timeline current skip the numbers that the
-// archive has.
-func (a *Archiver) SkipArchivedTimelineNumbers(ctx context.Context, current wal.Timeline) error {
+// SkipUsedTimelineNumbers makes the next promotion of a server on timeline current skip the numbers before minimum, and
+// those that servers outside the cluster have put in the archive.
+func (a *Archiver) SkipUsedTimelineNumbers(ctx context.Context, current, minimum wal.Timeline) error {
+	for tl := timelines.LatestInWALDir(a.dir, current) + 1; tl < minimum; tl = timelines.LatestInWALDir(a.dir, tl) + 1 {
+		if err := timelines.SkipTimelineNumber(a.dir, tl); err != nil {
+			return err
+		}
+	}
 	if !a.conf.ArchiveAccess().HidesHistoryFiles() {
 		return nil // PostgreSQL can see the archive's history files, and skips their numbers itself.
 	}

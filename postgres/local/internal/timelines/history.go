@@ -10,10 +10,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// placeholder is the history file of a number that the cluster skips. PostgreSQL looks for history files in sequence and
-// stops at the first gap, so the file must exist. It names no parent, so no server can switch to that timeline.
-const placeholder = "# pgregent skipped this timeline\n"
-
 func historyPath(dir *datadir.Dir, tl wal.Timeline) string {
 	return dir.WALFile(wal.HistoryFileName(tl))
 }
@@ -33,7 +29,7 @@ func LatestInWALDir(dir *datadir.Dir, tl wal.Timeline) wal.Timeline {
 
 // SkipTimelineNumber makes the next promotion skip a timeline number.
 func SkipTimelineNumber(dir *datadir.Dir, tl wal.Timeline) error {
-	_, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(placeholder), dir.FileMode())
+	_, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(wal.SkippedTimelineHistory), dir.FileMode())
 	return err
 }
 
@@ -61,7 +57,7 @@ func InstallLeaderHistory(dir *datadir.Dir, leader wal.HistoryFile, archive bool
 	for tl := leader.Timeline; tl > LatestInControl(c); tl-- {
 		content, isAncestor := contents[tl]
 		if !isAncestor {
-			content = placeholder
+			content = wal.SkippedTimelineHistory
 		}
 		changed, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(content), dir.FileMode())
 		if needsArchiving := archive && isAncestor; changed && needsArchiving {
@@ -125,7 +121,7 @@ func RemoveStaleHistoryFiles(dir *datadir.Dir, c datadir.Control, leader wal.Tim
 	})
 }
 
-func isPlaceholder(f wal.HistoryFile) bool { return f.Content == placeholder }
+func isPlaceholder(f wal.HistoryFile) bool { return f.Content == wal.SkippedTimelineHistory }
 
 // removeHistoryFilesAbove removes the history files of the timelines after keep, newest first, for as long as they are
 // unwanted.

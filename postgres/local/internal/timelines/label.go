@@ -32,7 +32,7 @@ func writePromotionID(dir *datadir.Dir, tl wal.Timeline, id string) error {
 	old, err := os.ReadFile(path)
 	switch missing := errors.Is(err, fs.ErrNotExist); {
 	case missing && tl == 1: // Timeline 1 needs no history file, but PostgreSQL copies it if there is one.
-	case missing, string(old) == placeholder:
+	case missing, string(old) == wal.SkippedTimelineHistory:
 		return nil
 	case err != nil:
 		return err
