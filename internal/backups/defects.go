@@ -88,6 +88,8 @@ func (inv *inventory) strayTimelines() (found []backup.Defect) {
 			stray.Detail = fmt.Sprintf("the history file of timeline %d in the archive differs from the cluster's", tl)
 		case isOwn:
 			continue
+		case content == wal.SkippedTimelineHistory:
+			continue
 		case tl < tip && archived.PromotionID(tl) != "":
 			continue // A member was promoted, and was replaced before any other member had followed it.
 		default:

@@ -110,6 +110,12 @@ func TestVerdicts(t *testing.T) {
 			},
 			usable: []string{"b1"}, defects: []defect{{stray, false}},
 		},
+		"a timeline was skipped": {
+			events: func(w *world, _ backup.Backup) {
+				w.historyFiles[branchID{w.branch.SystemID, 2}] = wal.SkippedTimelineHistory
+			},
+			usable: []string{"b1"},
+		},
 		"a promotion was abandoned": {
 			events: func(w *world, _ backup.Backup) {
 				at := w.lsn

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -85,13 +86,16 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 		// WAL that is pending on this server may have been archived by another leader in the meantime, so the published
 		// position also counts.
 		a.timeline = seen.Timeline
-		a.backlogStartLSN = min(last.Until, seen.Archived)
+		a.backlogStartLSN = min(cmp.Or(last.Until, seen.Archived), seen.Archived)
 		a.backlogDone = false
 		a.missingWALFiles = nil
 		a.leaderPosition = 0
 		a.backoff = archiveMinBackoff
 		a.nextAttemptAt = a.host.Now() + a.config.LoopWait // leave the first moments to clients
-		if len(seen.History.Switches) == 0 || last.Until == 0 || last.Timeline == seen.Timeline {
+		// The archive needs the history files of skipped timelines even if the last leader has published no position.
+		hasSkipped := seen.History.BranchPoint(seen.Timeline).Timeline+1 < seen.Timeline
+		hasNoBacklog := len(seen.History.Switches) == 0 || last.Until == 0 && !hasSkipped
+		if hasNoBacklog || last.Timeline == seen.Timeline {
 			a.backlogDone = true // There is no backlog, or an earlier run of this agent has archived it.
 			if last.Timeline == seen.Timeline {
 				a.missingWALFiles = last.Missing

@@ -174,10 +174,14 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		return nil, err
 	}
 	command, library, always := a.archiveSettings()
-	if always || command+library == "" {
-		return nil, nil // standbys archive their own WAL, or archiving is off
+	if command+library == "" {
+		return nil, nil
 	}
-	err = a.markForkSegmentsArchived(history, c.SegmentSize)
+	files := a.unarchivedSkippedTimelines(ctx, history, from)
+	if !always { // Otherwise standbys archive their own WAL.
+		files = append(files, inheritedWALFiles(history, from, c.SegmentSize)...)
+		err = a.markForkSegmentsArchived(history, c.SegmentSize)
+	}
 	var refused []string
 	var why error
 	done := func(file string) { // record progress immediately, so that the next call resumes here
@@ -186,7 +190,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		a.archived.files[file] = true
 		a.mu.Unlock()
 	}
-	for _, file := range a.withoutHandledFiles(history.Tip, inheritedWALFiles(history, from, c.SegmentSize)) {
+	for _, file := range a.withoutHandledFiles(history.Tip, files) {
 		here := fsutil.Exists(a.dir.WALFile(file))
 		if here && library != "" {
 			// Only the server can call an archive library, so mark the file as ready for its archiver. The library
@@ -229,6 +233,22 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		return nil, err
 	}
 	return missing, err
+}
+
+// unarchivedSkippedTimelines returns the history files of the numbers that the last promotion, or one since from, has skipped
+// and that the archive lacks. A restore to the latest timeline would stop at the first of them, and silently lose all later commits.
+func (a *Archiver) unarchivedSkippedTimelines(ctx context.Context, history wal.History, from wal.LSN) (files []string) {
+	next := history.Tip
+	for _, ended := range slices.Backward(history.Switches) {
+		for tl := next - 1; tl > ended.Timeline && (next == history.Tip || ended.LSN >= from); tl-- {
+			// A number that another tool has skipped has no file here. The archive's file must then not be replaced.
+			if file := wal.HistoryFileName(tl); fsutil.Exists(a.dir.WALFile(file)) && !a.archiveHasTimeline(ctx, tl) {
+				files = append(files, file)
+			}
+		}
+		next = ended.Timeline
+	}
+	return files
 }
 
 // markForkSegmentsArchived marks the segments in which earlier timelines end as archived. A standby's copy is incomplete and
