@@ -76,7 +76,9 @@ type Control struct {
 	// TimelineHistory is the parsed history file of the timeline in Checkpoint or MinRecovery, whichever is newer.
 	TimelineHistory wal.History
 	// ReceivedHistory is the history of a later timeline whose WAL is in pg_wal but has not been replayed, if there is one.
-	ReceivedHistory  wal.History
+	ReceivedHistory wal.History
+	// LaterTimelines lists the timelines after TimelineHistory that have a history file in pg_wal and were not skipped.
+	LaterTimelines   []wal.Timeline
 	PostmasterPIDNow int // from postmaster.pid, 0 if absent; the process may no longer exist
 }
 

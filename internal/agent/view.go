@@ -103,7 +103,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Replayed:     s.Replayed, ReplayPaused: s.ReplayPaused, SlotsNeedRestart: policy.Cause(n.slots.DescribeSlotsAwaitingRestart()),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: policy.Cause(s.InsufficientParameter),
 		DownFor: n.server.DownFor(now), StartPending: n.lineage.RestartDue, StartTimeout: n.requests.StartTimeout,
-		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster,
+		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.DataFromRemoteCluster, LaterTimelines: s.Control.LaterTimelines,
 	}
 	if n.guard.Postmaster.Running && !s.Responding {
 		v.LastUpstream = n.postgres.LastUpstream()

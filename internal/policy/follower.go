@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/ancestry"
@@ -119,11 +120,26 @@ func keepStreaming(v View, c Config, name string) Decision {
 			d.Probe = name
 		}
 		// Even if the upstream is unchanged, the reload makes the WAL receiver retry at once.
-		d.Actions = []Action{Follow{Member: want, History: v.Timeline.HistoryFile}}
+		d = followOrRestart(v, d, want)
 	case ancestry.RelationDiverged, ancestry.RelationOtherPromotion, ancestry.RelationRestored:
 		return stopDivergedReplica(describeDivergence(v, name, rel, fork), d.Wake)
 	default:
 		return detachFromUpstream(v, awaitLeaderHistory(v, d, name), want)
+	}
+	return d
+}
+
+// followOrRestart gives a replica its upstream and the leader's history. A replica that knows of a timeline that this history
+// skips is stopped instead, because a running server switches only to a descendant of the latest timeline that it has seen.
+// The next start replaces that history file.
+func followOrRestart(v View, d Decision, upstream string) Decision {
+	leader := v.Timeline.Branch.History
+	isSkipped := func(tl wal.Timeline) bool { return tl < leader.Tip && !leader.Contains(wal.Position{Timeline: tl}) }
+	d.Actions = []Action{Follow{Member: upstream, History: v.Timeline.HistoryFile}}
+	isStuck := !v.Server.Streaming && slices.ContainsFunc(v.Server.LaterTimelines, isSkipped)
+	if isStuck && !v.Cluster.Config.Pause {
+		d.Detail += "; restarting PostgreSQL, which is waiting for an abandoned timeline"
+		d.Actions = []Action{Stop{}}
 	}
 	return d
 }
@@ -144,7 +160,7 @@ func supplyLeaderTimelineHistory(v View, d Decision, leader string) Decision {
 		return requestLeaderTimeline(v, d, leader, "")
 	}
 	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
-		d.Actions = []Action{Follow{History: v.Timeline.HistoryFile}}
+		return followOrRestart(v, d, "")
 	}
 	return d
 }
@@ -300,8 +316,8 @@ func leaderMayReplaceWAL(v View) bool {
 // stopped. That member restarts only after comparing its WAL with the new leader's, as this node does meanwhile. There
 // is then no need to detach first.
 //
-// That does not hold if the leader replaces its own WAL. A rewind to the remote cluster removes the history files of the
-// abandoned timelines, so the next promotion uses their IDs again, and the WAL receiver would accept it (invariant I10).
+// That does not hold if the leader replaces its own WAL. The remote cluster can have other WAL under the IDs of the
+// abandoned timelines, and the WAL receiver would accept it (invariant I10).
 func oldUpstreamStopped(v View) bool {
 	if leaderMayReplaceWAL(v) {
 		return false

@@ -56,6 +56,35 @@ func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Release{Unable: true}}, policy.Decide(v, c).Actions)
 }
 
+// Invariant I10: a new timeline is above every one that the candidate knows of, and an announcement keeps its timeline.
+func TestPromotionTimeline(t *testing.T) {
+	for name, learn := range map[string]func(*policy.View){
+		"announced": func(v *policy.View) { v.Lease.Metadata.HighestTimeline = 4 },
+		"on a peer": func(v *policy.View) { v.Peers = []policy.Peer{{Name: "x", End: wal.Position{Timeline: 4}}} },
+	} {
+		v, c := leaderView()
+		v.Peers, v.Lease.SinceRenewal, v.Lease.Metadata = nil, 0, cluster.LeaseMetadata{}
+		v.Server.Role, v.Server.StartedAs = policy.RoleReplica, policy.RoleReplica
+		v.Server.Branch = ancestry.Branch{End: wal.Position{Timeline: 1, LSN: 0x3000000}, History: wal.History{Tip: 1}}
+		learn(&v)
+		want := cluster.Promotion{Timeline: 5, Skipped: 3, LSN: 0x3000000, ID: cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)}
+		require.Equal(t, []policy.Action{policy.Renew{Announce: want}}, policy.Decide(v, c).Actions, name)
+		v.Lease.Metadata = ancestry.WithPromotion(v.Lease.Metadata, want, v.Server.Branch)
+		require.Equal(t, []policy.Action{policy.Promote{Promotion: want}}, policy.Decide(v, c).Actions, name)
+	}
+}
+
+// Invariant I12: WAL on a skipped timeline has diverged, even if it ends before the cluster's switch point.
+func TestSkippedTimelineHasDiverged(t *testing.T) {
+	v, c := leaderView()
+	v.Lease.SinceRenewal, v.Peers = 0, nil
+	v.Server.Role, v.Server.StartedAs = policy.RoleReplica, policy.RoleReplica
+	v.Server.Branch = ancestry.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000100},
+		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000000}}}}
+	v.Lease.Metadata = cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, Skipped: 1, LSN: 0x3000200, ID: "1-x/s1"}}
+	require.Equal(t, []policy.Action{policy.Release{}}, policy.Decide(v, c).Actions)
+}
+
 // Rule R8: a holder that has received diverged WAL since its announcement releases the lease. If the guard has already
 // allowed a promotion, which may still complete, PostgreSQL has to stop first.
 func TestDivergedAfterAnnouncement(t *testing.T) {

@@ -240,6 +240,8 @@ type Server struct {
 	Disconnected bool
 	// SlotsNeedRestart names the logical slots that require a restart now to be copied to or dropped from this replica.
 	SlotsNeedRestart Cause
+	// LaterTimelines lists the timelines beyond pg_control whose history files the server has. Recovery aims at the last of them.
+	LaterTimelines []wal.Timeline `json:",omitempty"`
 	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
 	// healthy.
 	DownFor time.Duration

@@ -73,8 +73,8 @@ func checkReplicaStatus(t *testing.T, a, b *node) {
 	}
 }
 
-// testFollowNewLeader checks that after a promotion that skips timelines, a reload makes the other replica follow the new leader, and that
-// Configure can keep and remove its upstream.
+// testFollowNewLeader checks that after a promotion that skips timelines, a reload makes the other replica follow the
+// new leader, and that Configure can keep and remove its upstream.
 func testFollowNewLeader(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)

@@ -112,7 +112,7 @@ func ReadFullControl(dir string) (Control, error) {
 	if h, err := ReadTimelineHistory(dir, tip); err == nil {
 		c.TimelineHistory = h
 	}
-	c.ReceivedHistory = readReceivedTimelineHistory(dir, tip, c.SegmentSize)
+	c.ReceivedHistory, c.LaterTimelines = readLaterTimelines(dir, tip, c.SegmentSize)
 	return c, nil
 }
 

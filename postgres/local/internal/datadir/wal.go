@@ -104,13 +104,16 @@ func ReadTimelineHistory(dir string, tip wal.Timeline) (wal.History, error) {
 // every HA cycle.
 const verifiedAncestors = 4
 
-// readReceivedTimelineHistory computes postgres.Control.ReceivedHistory for a server that has replayed up to timeline
-// replayed.
-func readReceivedTimelineHistory(dir string, replayed wal.Timeline, segmentSize uint64) (received wal.History) {
+// readLaterTimelines computes ReceivedHistory and LaterTimelines of postgres.Control for a server that has replayed up to
+// timeline replayed.
+func readLaterTimelines(dir string, replayed wal.Timeline, segmentSize uint64) (received wal.History, later []wal.Timeline) {
 	for tl := replayed + 1; ; tl++ {
 		h, _ := ReadTimelineHistory(dir, tl)
 		if !h.Known() {
-			return received
+			return received, later
+		}
+		if len(h.Switches) > 0 {
+			later = append(later, tl)
 		}
 		_, descends := h.StartLSN(replayed)
 		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", wal.SegmentName(tl, h.BranchPoint(tl).LSN, segmentSize))) {

@@ -7,7 +7,7 @@
 // So pg_wal is made the only source of history files. restore_command runs through a script that hides those in the archive
 // ([InstallFilterScript]), and the leader's are written to pg_wal after the WAL has been compared
 // ([InstallLeaderHistory]). PostgreSQL then no longer sees which numbers the archive has, so a promotion reserves them
-// first ([Reserve]). If the archive is unreachable, two servers can still use the same number. The script then neither
+// first ([SkipTimelineNumber]). If the archive is unreachable, it can still use a foreign number. The script then neither
 // restores nor replaces the other server's files.
 package timelines
 

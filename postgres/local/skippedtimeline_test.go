@@ -1,0 +1,99 @@
+//go:build linux
+
+package local
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Two standbys are promoted from the same point, to different timelines (hazard B10). An upstream without a history file
+// leaves a standby to PostgreSQL's own checks, as if it had no agent or ran Patroni.
+func TestPromotionSkipsTimeline(t *testing.T) {
+	ctx, major := t.Context(), postgrestest.NewestVersion()
+	a := newRig(t, major, nil).primary()
+	follow := func() *rig { return newRig(t, major, nil).follow(a) }
+	first, second, diverged := follow(), follow(), follow()
+	point := func(r *rig, up postgres.Upstream) {
+		_, err := r.Configure(ctx, r.settings(), postgres.RoleReplica, up)
+		r.must(err)
+	}
+	awaitLog := func(r *rig, text string) {
+		r.eventually(text, func() bool { return strings.Contains(r.proc.Log(), text) })
+	}
+	withHistory := func(leader *rig) postgres.Upstream {
+		info, err := leader.Identify(ctx, leader.source())
+		leader.must(err)
+		up := leader.asUpstream()
+		up.History = info.HistoryFile
+		return up
+	}
+	a.proc.Stop(syscall.SIGINT)
+	first.must(first.Promote(ctx, "first", 2))
+	second.must(second.Promote(ctx, "second", 3))
+	first.sql("CREATE TABLE public.t AS SELECT 'first' AS origin")
+	second.sql("CREATE TABLE public.t AS SELECT 'second' AS origin, generate_series(1, 1000)")
+	second.must(second.Checkpoint(ctx))
+	history := second.Observe(ctx).History
+	require.Equal(t, wal.Position{Timeline: 1, LSN: first.Observe(ctx).History.BranchPoint(2).LSN}, history.BranchPoint(3))
+	require.Equal(t, "second", history.PromotionID(3))
+	requireFollows := func(r *rig) {
+		r.waitRows(second)
+		require.Equal(t, "second", r.sql("SELECT min(origin) FROM public.t"))
+	}
+
+	point(diverged, first.asUpstream())
+	diverged.waitRows(first)
+	point(diverged, second.asUpstream())
+	awaitLog(diverged, "new timeline 3 is not a child")
+	require.Equal(t, "first", diverged.sql("SELECT min(origin) FROM public.t"))
+	diverged.proc.Stop(syscall.SIGINT)
+	diverged.must(diverged.Rewind(ctx, second.source(), nil))
+	diverged.start(postgres.RoleReplica, diverged.settings(), second.asUpstream())
+	requireFollows(diverged)
+
+	// A standby that only knows of timeline 2 follows after a restart.
+	aborted := withHistory(first)
+	aborted.Host = ""
+	a.start(postgres.RoleReplica, a.settings(), aborted)
+	require.Equal(t, []wal.Timeline{2}, a.Observe(ctx).Control.LaterTimelines)
+	point(a, withHistory(second))
+	awaitLog(a, "new timeline 3 is not a child")
+	a.proc.Stop(syscall.SIGINT)
+	a.start(postgres.RoleReplica, a.settings(), withHistory(second))
+	require.NotContains(t, a.Observe(ctx).Control.LaterTimelines, wal.Timeline(2))
+	requireFollows(a)
+
+	requireFollows(newRig(t, major, nil).follow(second))
+}
+
+// A restore to the latest timeline looks for history files in sequence, so the archive needs those of skipped timelines.
+//
+//make:ci
+func TestRestoreAcrossSkippedTimelines(t *testing.T) {
+	ctx := t.Context()
+	a, repo := archived(t)
+	a.proc.Stop(syscall.SIGINT)
+	a.start(postgres.RoleReplica, repo.settings(a.settings()), postgres.Upstream{})
+	a.must(a.Promote(ctx, "test", 4))
+	a.sql("INSERT INTO public.t SELECT 'after', 0")
+	a.archives()
+	st := a.Observe(ctx)
+	require.EqualValues(t, 4, st.History.Tip)
+	missing, err := a.ArchiveInheritedWAL(ctx, st.Archived, st.History)
+	require.NoError(t, err)
+	require.Empty(t, missing)
+
+	restored := newRig(t, "15", nil)
+	method := postgres.Method{Name: "pgbackrest", Section: repo.section("no_leader", true)}
+	restored.must(restored.Clone(ctx, postgres.Source{SystemID: st.Control.SystemID, Methods: []postgres.Method{method}}, nil))
+	restored.start(postgres.RoleReplica, restored.settings(), postgres.Upstream{})
+	restored.eventually("the restore reaches timeline 4", func() bool { return restored.sql("SELECT count(*) FROM public.t") == "20001" })
+}
