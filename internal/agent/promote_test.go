@@ -49,7 +49,7 @@ func refuse(n *bubbleNode) {
 	})
 }
 
-// A promotion that pre_promote refused leaves no trace. After another member is promoted to the same timeline number,
+// A promotion that pre_promote refused leaves no trace but a skipped timeline number. After another member is promoted,
 // a restart of this server does not attribute that promotion to this node.
 func TestRefusedPromotionLeavesNoTrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestRefusedPromotionLeavesNoTrace(t *testing.T) {
 		b.ask("", other.name)
 		b.until("another member is the leader", 40*time.Second, func() bool {
 			l := b.leader()
-			return l != nil && l.fake.State().Timeline == 2
+			return l != nil && l.fake.State().Timeline == 3
 		})
 		b.until("healthy", 20*time.Second, b.healthy)
 		require.NotSame(t, refuses, b.leader())
@@ -95,7 +95,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 		old := b.leader()
 		b.ask(old.name, n.name)
 		b.until("another member is the leader", 60*time.Second, func() bool {
-			return b.leader() != nil && b.leader() != n && b.leader().fake.State().Timeline == 2 && b.healthy()
+			return b.leader() != nil && b.leader() != n && b.leader().fake.State().Timeline == 3 && b.healthy()
 		})
 		require.EqualValues(t, 3, asked.Load())
 		copies := calls(n, "Clone")
@@ -133,8 +133,8 @@ func (n *bubbleNode) named() string {
 }
 
 // A promotion is remembered even if the server dies before it is observed (hazards B10, D4): the node reports timeline
-// 2 as its own, both while stopped and as a fenced replica. The next leader's timeline has the same number, so the node
-// is cloned again.
+// 2 as its own, both while stopped and as a fenced replica. The next leader skips that number, so the node's data
+// is replaced.
 func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})
@@ -167,11 +167,11 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		require.Equal(t, n.name, n.named(), "a standby on its own timeline must report its own promotion")
 		b.ask("", other.name)
 		b.until("another member is the leader", 30*time.Second, func() bool { return b.leader() != nil && b.leader() != n })
-		require.EqualValues(t, 2, b.leader().fake.State().Timeline, "both promotions must have the same timeline ID")
-		copies := calls(n, "Clone")
+		require.EqualValues(t, 3, b.leader().fake.State().Timeline, "a timeline ID must not be used again")
+		copies := calls(n, "Clone") + calls(n, "Rewind")
 		n.store.Clear()
 		b.until("healthy", 40*time.Second, b.healthy)
-		require.Equal(t, copies+1, calls(n, "Clone"))
+		require.Equal(t, copies+1, calls(n, "Clone")+calls(n, "Rewind"))
 		require.Equal(t, b.leader().name, n.named())
 	})
 }
