@@ -212,10 +212,11 @@ type WALTailReader interface {
 	WALEndFromTail(ctx context.Context) (wal.Position, error)
 }
 
-// WALTransferer copies the WAL that a crashed primary has not sent to a standby, up to [wal.MaxTransfer] bytes.
+// WALTransferer copies WAL to a standby that lacks it when there is no primary to stream from, up to [wal.MaxTransfer] bytes
+// per call. The range lies in the history of from.Timeline. It may span segments and timelines, and may end inside a record.
 type WALTransferer interface {
 	// ReadWAL makes the WAL of a stopped server or a standby between from and to durable, and returns it in the form that
-	// AppendWAL takes. The result is at most 8 kB larger than the range. ReadWAL is safe for concurrent use.
+	// AppendWAL takes. It adds at most 8 kB and a history file to the range. ReadWAL is safe for concurrent use.
 	ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error)
 
 	// AppendWAL durably adds the result of another server's ReadWAL to the WAL of a running standby, and returns when

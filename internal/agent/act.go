@@ -181,9 +181,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 			return n.measureWALEnd(ctx, a)
 		})
 	case policy.SendWAL:
-		n.tasks.start(ctx, policy.TaskSendWAL, a.Member, func(ctx context.Context, _ *task) error {
-			return n.sendWAL(ctx, a)
-		})
+		n.beginSendWAL(ctx, v, a)
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:

@@ -172,6 +172,10 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 	if !errors.Is(old.err, context.Canceled) && !errors.Is(old.err, lineage.ErrStartDeclined) {
 		next.retries = next.retries.WithTaskOutcome(next.Outcome, next.finishedAt)
 	}
+	if old.kind == policy.TaskPromote && errors.Is(old.err, postgres.ErrNotRunning) {
+		// A server that has exited in its promotion may never start again, and another member need not wait for that.
+		t.recordStepDown("PostgreSQL exited during its promotion")
+	}
 	t.reportDataTaskError(old)
 	t.LastOutcome = next
 	return old

@@ -199,7 +199,11 @@ func (n *Node) preferOtherLeaderReason() string {
 	if n.server.DiskProblem != "" {
 		return n.server.DiskProblem
 	}
-	if _, isLeader := n.lease.LatestEpoch(); isLeader && n.server.Responding {
+	_, isLeader := n.lease.LatestEpoch()
+	if !isLeader && n.guard.Err != nil {
+		return "its guard process is not responding"
+	}
+	if isLeader && n.server.Responding {
 		if text := n.server.CrashLoopReason(); text != "" {
 			return text
 		}

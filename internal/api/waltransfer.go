@@ -8,15 +8,16 @@ import (
 // WALPath is the endpoint that takes a WALTransfer.
 const WALPath = "/wal"
 
-// WALTransfer carries the last WAL of a crashed primary to a standby that has not received it.
+// WALTransfer carries WAL of a crashed primary, or of a member that should not be promoted, to a standby
+// that has not received it.
 type WALTransfer struct {
 	Scope    string       `json:"scope"`
-	Leader   string       `json:"leader"` // the sender
-	Timeline wal.Timeline `json:"timeline"`
+	Leader   string       `json:"leader"`   // the sender
+	Timeline wal.Timeline `json:"timeline"` // the sender's; the range may lie on one of its ancestors
 	From     wal.LSN      `json:"from"`
 	To       wal.LSN      `json:"to"`
 	Data     []byte       `json:"data"` // the result of postgres.WALTransferer.ReadWAL
-	// DisconnectedFrom is set if the sender is a standby. It identifies the lease record whose holder the sender has
-	// stopped streaming from.
+	// DisconnectedFrom is set during an election. It identifies the lease record, which was released or whose holder the
+	// sender has stopped streaming from.
 	DisconnectedFrom lease.Stamp `json:"disconnected_from,omitzero"`
 }

@@ -182,6 +182,12 @@ func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
 	v := w.memberView(s, at)
 	s.lastDecision = policy.Decide(v, w.policyConfig)
 	s.lastLease = v.Lease
+	for _, a := range s.lastDecision.Actions {
+		if send, ok := a.(policy.SendWAL); ok { // Only a member that has survived can be the recipient.
+			to := &w.survivors[slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == send.Member })].peer
+			to.End, to.History, to.Promotions = s.peer.End, s.peer.History, s.peer.Promotions
+		}
+	}
 	gone := func(a policy.Action) bool {
 		switch a.(type) {
 		case policy.Release, policy.Demote, policy.Fence:

@@ -100,10 +100,18 @@ func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 			return ObstacleLacksWAL, awaitLastLeader(v, last)
 		}
 	}
+	mayYield := k.runsElection && !k.isForced && !k.acquire.Bootstrap
 	// An ineligible node would fail as the primary, lose more commits than allowed, or continue abandoned WAL.
 	// No node is eligible in a DCS that the cluster has left.
 	if k.checksEligibility {
 		if why := whySelfIneligible(v, c, k.isNamed); why.Applies() {
+			// Its WAL must not keep the other members from being elected.
+			if mayYield && (v.Self.shouldNotLead() || v.Self.Tags.NoFailover()) {
+				if d, ok := passWALToSuccessor(v, c, false); ok {
+					d.Reason, d.Detail = ReasonNotEligible, textIneligible+why.String()+"; "+d.Detail
+					return ObstacleIneligible, d
+				}
+			}
 			return ObstacleIneligible, k.decideIneligible(v, why)
 		}
 	}
@@ -128,8 +136,9 @@ func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 			return ObstacleElection, d
 		}
 		// A degraded winner first offers its lead in WAL to a sound member, which serves clients better.
-		if mayYield := !k.isForced && !k.acquire.Bootstrap; mayYield {
-			if d, ok := shareWALWithHealthyMember(v, c); ok {
+		if mayYield && whyDegraded(v, v.Self.Name).Applies() && !failoverNamesThisNode(v) {
+			if d, ok := passWALToSuccessor(v, c, true); ok {
+				d.Detail = "this node is degraded; " + d.Detail
 				return ObstacleElection, d
 			}
 		}

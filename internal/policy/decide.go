@@ -219,6 +219,8 @@ func decideWhileTaskRuns(v View) Decision {
 	}
 	if v.Store.Failed {
 		d.Wake = dcsRetryInterval
+	} else if v.Task.Kind == TaskPromote {
+		d.Wake = time.Second // Its progress is measured once per HA cycle.
 	}
 	// During a slow stop, the old upstream may return with different WAL, and the replica would stream it.
 	isStoppingReplica := v.Task.Kind == TaskStop && v.Server.isResponsiveReplica()

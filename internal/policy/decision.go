@@ -196,7 +196,7 @@ type (
 	// FindWALEnd finds the end of the WAL of a stopped server. With TailOnly, it does not verify that the WAL before
 	// the last segments is intact.
 	FindWALEnd struct{ TailOnly bool }
-	// SendWAL gives the standby Member the local WAL between From and To.
+	// SendWAL gives the standby Member the local WAL between From and To, along the history of From.Timeline.
 	SendWAL struct {
 		Member string
 		From   wal.Position

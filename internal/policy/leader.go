@@ -156,7 +156,7 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	d = startTaskUnlessBackingOff(v, TaskPromote, d, Promote{Promotion: p})
 	if v.LastTask.failed(TaskPromote) && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
-		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stepping down so that another member can try",
+		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stopping PostgreSQL and releasing the lease",
 			v.LastTask.Failures, v.LastTask.Failed)
 		d.Actions = []Action{Fence{Why: d.Detail, StepDown: causef("its promotion failed: %s", v.LastTask.Failed)}}
 	}
@@ -345,10 +345,14 @@ func startLeaderPostgres(v View, c Config) Decision {
 
 // replacementLeader returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A
 // member whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a
-// member must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
+// member must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided. The
+// successor of a standby that was never promoted needs the quorum of the previous leader, and gets this node's WAL first.
 func replacementLeader(v View, c Config, overdue bool) (name string, ok bool) {
-	local := v.Server.Branch.End.LSN
-	for _, p := range EvaluateCandidates(v, c) {
+	local, candidates := v.Server.Branch.End.LSN, EvaluateCandidates(v, c)
+	if isUnpromoted := !v.Server.WasPrimary && v.Server.Role != RolePrimary; isUnpromoted {
+		candidates = slices.DeleteFunc(successors(v, c), func(p Candidate) bool { return lacksQuorum(v, c, p.Peer) })
+	}
+	for _, p := range candidates {
 		hasAllWAL := local != 0 && p.End.LSN >= local
 		isAcceptable := p.Running || overdue || hasAllWAL
 		if p.Eligible && isAcceptable {

@@ -259,7 +259,11 @@ func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) 
 	recorded, isRecorded := flushed.Members[name]
 	commitsWaited := c.isSynchronous() && flushed.CommitsWait && isSyncLeader(sync, flushed.Primary)
 	hasAcknowledgedWAL := sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
-	return c.Dynamic.MaximumLagIsDefault && commitsWaited && hasAcknowledgedWAL
+	// An announcement resets CommitsWait. Until its member has run as the primary, one with the same WAL is as good as it was.
+	announced := v.Lease.Metadata.Promotion
+	isUnfinished := flushed.Primary == announced.Member() && flushed.Members[flushed.Primary].Timeline < announced.Timeline
+	equalsCandidate := c.isSynchronous() && isUnfinished && !endsBefore(end, wal.Position{Timeline: announced.Timeline - 1, LSN: announced.LSN})
+	return c.Dynamic.MaximumLagIsDefault && (commitsWaited || equalsCandidate) && hasAcknowledgedWAL
 }
 
 // whySelfIneligible returns why this node may not be promoted. It corresponds to whyIneligible, but more is known about
@@ -326,8 +330,7 @@ func defersToHealthierMember(v View, c Config) bool {
 	if !v.Lease.Present || !healthyMembersStillHaveTime(v, c) {
 		return false
 	}
-	isHealthier := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
-	return !peersPolledRecently(v) || slices.ContainsFunc(EvaluateCandidates(v, c), isHealthier)
+	return !peersPolledRecently(v) || len(successors(v, c)) > 0
 }
 
 // healthyMembersStillHaveTime reports whether other members still have time to acquire the lease before an unhealthy

@@ -7,18 +7,18 @@ import (
 )
 
 const (
-	// minPromotionTimeout keeps a short ttl from aborting a promotion on a busy machine.
-	minPromotionTimeout = 10 * time.Second
+	// promotionTimeout is longer than the 5 s after which a hung restore_command is killed. A needless abort costs a few
+	// seconds once, because the stopped server stays down until its successor has been promoted.
+	promotionTimeout = 7 * time.Second
 	// lastResortPromotionTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take
 	// over.
 	lastResortPromotionTimeout = 5 * time.Minute
 )
 
 // PromotionTimeout returns how long a promotion may go without replay progress before another member gets its chance:
-// the ttl but at least 10 seconds, or primary_start_timeout if that is shorter and not 0.
+// 7 seconds, or primary_start_timeout if that is shorter and not 0.
 func PromotionTimeout(c Config) time.Duration {
-	timeout := max(c.Dynamic.TTL, minPromotionTimeout)
-	return min(timeout, cmp.Or(c.Dynamic.PrimaryStartTimeout, timeout))
+	return min(promotionTimeout, cmp.Or(c.Dynamic.PrimaryStartTimeout, promotionTimeout))
 }
 
 // abortStalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however
@@ -37,11 +37,18 @@ func abortStalledPromotion(v View, c Config) (Decision, bool) {
 		Detail: fmt.Sprintf("promotion has made no progress for %v", roundForDisplay(v.Task.StalledFor))})
 	overdue := v.Task.StalledFor >= cmp.Or(c.Dynamic.PrimaryStartTimeout, lastResortPromotionTimeout)
 	successor, replaceable := replacementLeader(v, c, true)
+	// A member whose server is down may be the previous candidate. If it got its turn as quickly, members whose promotions are
+	// merely slow would keep interrupting each other.
+	p, _ := peerByName(v, successor)
+	isTooEarly := !p.Running && v.Task.StalledFor < max(c.Dynamic.TTL, 2*promotionTimeout)
 	switch {
 	case v.Stopping || overdue:
 		d.Detail += "; stopping PostgreSQL"
 	case !peersPolledRecently(v):
 		d.PollPeers = true
+		return d, true
+	case replaceable && isTooEarly:
+		d.Detail += "; still waiting, because PostgreSQL is not running on " + successor
 		return d, true
 	case replaceable && !v.Store.Failed:
 		d.Detail += "; stopping PostgreSQL so that " + successor + " can take over"

@@ -92,7 +92,7 @@ func ReasonExplanations() []ReasonExplanation {
 			"lease meanwhile."},
 		{ReasonPromoting, "This node has acquired the lease and is promoting PostgreSQL. After three failed " +
 			"attempts, it releases the lease."},
-		{ReasonPromoteTimeout, "The promotion has made no replay progress for one ttl (at least 10 seconds, at most " +
+		{ReasonPromoteTimeout, "The promotion has made no replay progress for 7 seconds (at most " +
 			"primary_start_timeout). If another member can take over, the agent stops PostgreSQL and releases the " +
 			"lease. Otherwise it waits for primary_start_timeout first."},
 		{ReasonRestarting, "This node is the leader, and PostgreSQL is down. The agent starts it as primary if the " +

@@ -30,7 +30,7 @@ const maxDisconnectFailures = 2
 func disconnectFromExpiredLeader(v View, c Config) (Decision, bool) {
 	s := v.Server
 	isNeeded := SyncStandbysMustDisconnect(v, c) && v.Cluster.Sync.Names(v.Self.Name) && !s.Disconnected
-	isRunningStandby := s.isRunningReplica()
+	isRunningStandby := s.isRunningReplica() || s.Process == ProcessUnknown && s.isResponsiveReplica() // It needs no guard.
 	hasPosition := isRunningStandby || s.isStoppedWithData()
 	if !isNeeded || !hasPosition || !leaseExpiredWithoutFailsafe(v) {
 		return Decision{}, false

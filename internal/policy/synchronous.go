@@ -205,7 +205,8 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 		return false
 	}
 	branch := ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}
-	self := Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End, Promotions: v.Server.Branch.Promotions}
+	self := Peer{Name: v.Self.Name, Reachable: v.Server.Branch.End.LSN != 0, End: v.Server.Branch.End,
+		Promotions: v.Server.Branch.Promotions}
 	for _, o := range append(slices.Clip(v.Peers), self) {
 		isOtherVoter := o.Name != p.Name && o.Reachable && s.Names(o.Name)
 		mayHaveLostCommits := o.RolledBack || peerHasNoData(v, o) && !wasLastHolder(v, p.Name)

@@ -425,7 +425,7 @@ func memberToMemberEndpoints() []Endpoint {
 		// It needs the admin role because WAL can change any data.
 		Method: "POST", Path: api.WALPath, ID: "appendWAL", Role: RoleAdmin, Extension: true, isPeerTraffic: true,
 		serve:       (*API).postWAL,
-		Description: "Used by members to give a standby the WAL that the failed primary has not sent it.",
+		Description: "Used by members to give a standby the WAL that it lacks when there is no primary.",
 		Body:        api.WALTransfer{},
 		Codes:       StatusCodeDescriptions{200: "The standby's position includes the WAL.", 503: "The member is busy, refuses the WAL, or failed to write it."},
 	}, {

@@ -39,7 +39,7 @@ func counterMetrics() []Metric {
 		{policy.TaskClone, "base backups"}, {policy.TaskDemote, "planned demotions"},
 		{policy.TaskFence, "fencing operations"}, {policy.TaskInitdb, "cluster initializations"},
 		{policy.TaskFindWALEnd, "scans for the end of WAL on a stopped server"},
-		{policy.TaskSendWAL, "transfers of a crashed primary's last WAL to a standby"},
+		{policy.TaskSendWAL, "transfers of WAL to the standby that is to take over"},
 		{policy.TaskPromote, "promotions"}, {policy.TaskRestart, "requested restarts"},
 		{policy.TaskRewind, "rewinds"}, {policy.TaskStartPrimary, "starts as primary"},
 		{policy.TaskStartReplica, "starts as replica"}, {policy.TaskStop, "replica shutdowns"},

@@ -234,7 +234,7 @@ func (g *generator) injectFault(kind string, n, m *simcluster.Node) {
 	case "duplicate", "duplicate-with-pki":
 		g.duplicateMember(a)
 	case "fail":
-		g.runCommand("fail %s %s", a, pickRandom(r, "promote", "start", "stop", "clone", "rewind"))
+		g.runCommand("fail %s %s", a, pickRandom(r, "promote", "recovery-end", "recovery-end-late", "start", "stop", "clone", "rewind"))
 	case "break":
 		g.runCommand(pickRandom(r, "break %s", "break %s soon", "fill-disk %s", "repair %s"), a)
 	case "tag":

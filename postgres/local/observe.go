@@ -178,6 +178,9 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	if st.Role == postgres.RoleReplica && st.Timeline == 0 {
 		st.Timeline = max(st.Control.Checkpoint.Timeline, st.Control.MinRecovery.Timeline)
 	}
+	if a := s.appended.Load(); a != nil && a.run == (serverRunID{st.PostmasterStart, st.Role, st.Timeline}) {
+		st.Received = max(st.Received, a.end)
+	}
 	if seen.data != postgres.DataUnknown {
 		st.History = s.observer.timelineHistory(ctx, s, st.PostmasterStart, st.Timeline)
 	}

@@ -74,6 +74,7 @@ type Server struct {
 	observer             sqlObserver     // persistent connections and cached state
 	dataDirObserver      dataDirObserver // reads pg_control and markers concurrently with the status query
 	dataDirCache         atomic.Pointer[cachedDataDirState]
+	appended             atomic.Pointer[appendedWAL]
 	lockout              lockoutTracker
 	sessionWasBlocked    atomic.Bool // the last result of ProbeSession
 	streamFailureTracker streamFailureTracker

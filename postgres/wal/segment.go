@@ -49,5 +49,5 @@ func ParseHistoryFileName(name string) (tl Timeline, ok bool) {
 	return tl, err == nil && tl != 0 && HistoryFileName(tl) == name
 }
 
-// MaxTransfer is the most WAL, in bytes, that the agent of a crashed primary sends to a standby.
+// MaxTransfer is the most WAL, in bytes, that an agent sends to a standby in one request.
 const MaxTransfer = 16 << 20

@@ -181,6 +181,9 @@ active [MEMBERS] proctype member() provided (!written || writer != NOBODY || ack
 		printf("%c acknowledges the commit\n", NAME(me));
 		acknowledged = true;
 		endWait() }
+	:: d_step { IS_STANDBY && (HAS_LEFT || released && !STREAMING) && (copies & ~inEpoch) && !dropped ->
+		printf("%c is passed the commit by a member that cannot be promoted\n", NAME(me));
+		ADD(copies, me) }
 
 	/* Following and leaving. */
 	:: d_step { IS_STANDBY && holder != me && !HAS(left, me) -> follow(holder) }

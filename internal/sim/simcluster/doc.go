@@ -149,6 +149,8 @@
 //	                           wal-end, append-wal, upgrade-check, upgrade-prepare, drain-slots, pg_upgrade, relink,
 //	                           upgrade-commit, upgrade-rollback, upgrade-finish, restore-stage, restore-fork, restore-join,
 //	                           restore-flush, restore-archive, restore-install
+//	fail a recovery-end        a's next promotion hangs after the timeline switch until PostgreSQL is stopped; with
+//	                           recovery-end-late, it completes just before a fast shutdown
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it crashes now, and soon after each
 //	                           start; repair a ends that
 //	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; repair a ends that

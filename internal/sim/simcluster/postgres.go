@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -46,6 +47,8 @@ type postgresServer struct {
 	standbyWait           standbyWait
 	onStartOrPromoteDone  func(error) // receives the result of the start or promotion
 	onExit                []func()
+
+	stalledPromotion *stalledPromotion // nil unless its promotion hangs after the timeline switch
 }
 
 // disk is a data directory.
@@ -103,7 +106,7 @@ func (n *Node) acceptsConnections() bool {
 var (
 	errPortInUse        = errors.New("a postmaster is already running")
 	errNoData           = errors.New("the data directory cannot be started")
-	errPostmasterExited = errors.New("the postmaster exited")
+	errPostmasterExited = fmt.Errorf("the postmaster exited: %w", postgres.ErrNotRunning)
 	errInjected         = errors.New("injected failure")
 	errUnreachable      = errors.New("the member is unreachable")
 	errOrphans          = errors.New("processes of the previous postmaster are still running")
@@ -237,22 +240,31 @@ func (n *Node) pgPromote(epoch uint64, id string, minTimeline wal.Timeline, done
 		}
 		n.disk.newestTimeline = max(n.disk.newestTimeline+1, n.disk.walTip.branch.tli+1, minTimeline)
 		w.checkTimelineIsNew(n, id, n.disk.newestTimeline)
-		n.disk.walTip = n.disk.walTip.fork(n.disk.newestTimeline)
-		switches := n.disk.walTip.branch.history.Switches
+		end := n.disk.walTip.fork(n.disk.newestTimeline)
+		switches := end.branch.history.Switches
 		switches[len(switches)-1].PromotionID = id
-		n.disk.finishRecovery()
-		n.pg.promoting = false
-		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newestTimeline, n.disk.walTip.branch.startLSN)
-		n.disk.standbySignal = false // PostgreSQL removes it
-		n.onServerWritable()
-		control := n.disk.newestTimeline
-		w.scheduleAfter(w.randomDuration(0, 100*time.Millisecond, 2*time.Second), func() { // the end-of-recovery checkpoint
-			if n.pg.generation == gen && n.pg.state == pgRunning {
-				n.disk.checkpointTimeline = control
-			}
-		})
-		n.finishStartOrPromotion(nil)
+		if !n.stallPromotion(end) {
+			n.completePromotion(end)
+		}
 	})
+}
+
+// completePromotion makes a server accept writes after the end-of-recovery record end.
+func (n *Node) completePromotion(end *walRecord) {
+	w, gen := n.w, n.pg.generation
+	n.disk.walTip = end
+	n.disk.finishRecovery()
+	n.pg.promoting = false
+	w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newestTimeline, n.disk.walTip.branch.startLSN)
+	n.disk.standbySignal = false // PostgreSQL removes it
+	n.onServerWritable()
+	control := n.disk.newestTimeline
+	w.scheduleAfter(w.randomDuration(0, 100*time.Millisecond, 2*time.Second), func() { // the end-of-recovery checkpoint
+		if n.pg.generation == gen && n.pg.state == pgRunning {
+			n.disk.checkpointTimeline = control
+		}
+	})
+	n.finishStartOrPromotion(nil)
 }
 
 // onServerWritable is called when the server begins to accept writes. Only from then on may the guard write
@@ -317,6 +329,10 @@ func (n *Node) pgFastShutdown(gen int) {
 func (n *Node) performFastShutdown(gen int) {
 	if n.pg.generation != gen || n.pg.state == pgStopping {
 		return
+	}
+	if s := n.pg.stalledPromotion; s != nil && s.endsAtShutdown {
+		n.pg.stalledPromotion = nil
+		n.completePromotion(s.end)
 	}
 	if n.checkpointPanics && n.pg.isPrimary {
 		n.exitUnexpectedly(gen)
@@ -398,6 +414,9 @@ func (n *Node) pgCrash(why string) {
 // onPostmasterExit handles the exit of the postmaster and notifies its guard.
 func (n *Node) onPostmasterExit(why string) {
 	w := n.w
+	if s := n.pg.stalledPromotion; s != nil && n.disk.walTip == s.end.parent {
+		n.disk.walTip = s.end
+	}
 	if !n.pg.isPrimary && n.disk.walTip != nil {
 		n.disk.checkpointTimeline = n.disk.walTip.branch.tli // the minimum recovery point's timeline
 	}

@@ -30,8 +30,14 @@ func (n *Node) holdReplay(cause replayCause) {
 	n.replayFault = replayFault{cause: cause, heldLSN: n.disk.walTip.lsn, generation: n.pg.generation}
 }
 
-// endReplayFault lets replay catch up.
-func (n *Node) endReplayFault() { n.replayFault = replayFault{} }
+// endReplayFault lets replay catch up, and a stalled promotion complete.
+func (n *Node) endReplayFault() {
+	n.replayFault = replayFault{}
+	if s := n.pg.stalledPromotion; s != nil && n.pg.state == pgRunning {
+		n.pg.stalledPromotion = nil
+		n.completePromotion(s.end)
+	}
+}
 
 func (n *Node) isReplayHeld() bool {
 	return n.replayFault.cause != 0 && n.replayFault.generation == n.pg.generation
@@ -74,4 +80,23 @@ func (c *controller) finishReplay(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// stalledPromotion is a promotion that hangs in recovery_end_command. The new timeline is on disk, but the server still
+// reports its position as a standby, so disk.walTip shows that timeline only once the server has exited.
+type stalledPromotion struct {
+	end            *walRecord // the end-of-recovery record
+	endsAtShutdown bool       // the promotion completes just before a fast shutdown takes effect
+}
+
+// stallPromotion reports whether an injected failure stalls the promotion that has written the end-of-recovery record end.
+func (n *Node) stallPromotion(end *walRecord) bool {
+	isLate := n.consumeInjectedFailure("recovery-end-late")
+	if !isLate && !n.consumeInjectedFailure("recovery-end") {
+		return false
+	}
+	n.pg.stalledPromotion = &stalledPromotion{end: end, endsAtShutdown: isLate}
+	n.disk.standbySignal = false // PostgreSQL has removed it
+	n.w.logf(n, "postgres: the promotion stalls on timeline %d", end.branch.tli)
+	return true
 }

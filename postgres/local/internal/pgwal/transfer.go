@@ -2,78 +2,102 @@ package pgwal
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// ReadRange returns the WAL between from and to, preceded by up to one page that the standby must already have. It
-// syncs the file, because WAL that a power loss could still remove must not reach a standby.
-func (w *Files) ReadRange(from wal.Position, to wal.LSN) (_ []byte, err error) {
-	r, err := w.openRange(from, to)
-	if err != nil {
-		return nil, err
-	}
-	data := make([]byte, to-r.start)
-	_, err = r.file.ReadAt(data, r.offset)
-	return data, errors.Join(err, r.file.Sync(), r.file.Close())
+// Segments is the WAL along one timeline history, across segment files.
+type Segments struct {
+	dir     *datadir.Dir
+	history wal.History
+	size    wal.LSN
 }
 
-// AppendRange writes the result of ReadRange to the segment file of a standby whose WAL ends at have. The part before
-// have is compared and not written, so existing WAL never changes and WAL that does not continue the standby's own is
-// refused.
-func (w *Files) AppendRange(from wal.Position, to, have wal.LSN, data []byte) (err error) {
-	r, err := w.openRange(from, to)
+// Along returns the WAL along a timeline history.
+func (w *Files) Along(h wal.History) (Segments, error) {
+	c, err := datadir.ReadFullControl(w.dir.Path)
+	return Segments{dir: w.dir, history: h, size: wal.LSN(c.SegmentSize)}, err
+}
+
+// path returns the file that PostgreSQL reads a position from. A segment with a timeline switch belongs to the later
+// timeline, whose file begins with a copy of the earlier one's.
+func (s Segments) path(at wal.LSN) string {
+	timeline := s.history.Tip
+	for _, sw := range slices.Backward(s.history.Switches) {
+		if sw.LSN/s.size > at/s.size {
+			timeline = sw.Timeline
+		}
+	}
+	return s.dir.WALFile(wal.SegmentName(timeline, at, uint64(s.size)))
+}
+
+// eachFile calls f for the part of data, which begins at the given position, that lies in each file. It syncs the files.
+func (s Segments) eachFile(at wal.LSN, data []byte, flag int, f func(*os.File, []byte, int64) (int, error)) error {
+	for len(data) > 0 {
+		file, err := os.OpenFile(s.path(at), os.O_RDWR|flag, s.dir.FileMode())
+		if err != nil {
+			return err
+		}
+		n, err := f(file, data[:min(wal.LSN(len(data)), s.size-at%s.size)], int64(at%s.size))
+		if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+			return err
+		}
+		at, data = at+wal.LSN(n), data[n:]
+	}
+	return nil
+}
+
+// Read returns the WAL between from and to. It makes it durable, because WAL that a power loss could still remove must not
+// reach a standby.
+func (s Segments) Read(from, to wal.LSN) ([]byte, error) {
+	data := make([]byte, to-from)
+	return data, s.eachFile(from, data, 0, (*os.File).ReadAt)
+}
+
+// Append durably writes data, which begins at start, to a standby whose own WAL ends at have. The part before have is
+// compared and not written, so existing WAL never changes and WAL that does not continue the standby's own is refused.
+func (s Segments) Append(own Segments, start, have wal.LSN, data []byte) error {
+	existing, err := own.Read(start, have)
 	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, r.file.Close()) }()
-	if len(data) != int(to-r.start) {
-		return fmt.Errorf("received an unexpected length of %d bytes for the WAL from %v to %v", len(data), r.start, to)
-	}
-	if have < from.LSN {
-		return fmt.Errorf("the local WAL ends at %v, before %v", have, from.LSN)
-	}
-	existing := make([]byte, min(have, to)-r.start)
-	if _, err := r.file.ReadAt(existing, r.offset); err != nil {
 		return err
 	}
 	rest, continues := bytes.CutPrefix(data, existing)
 	if !continues {
-		return fmt.Errorf("the local WAL differs from the sender's between %v and %v", r.start, min(have, to))
+		return fmt.Errorf("the local WAL differs from the sender's between %v and %v", start, have)
 	}
-	if _, err := r.file.WriteAt(rest, r.offset+int64(len(existing))); err != nil {
-		return err
+	if s.path(have) != own.path(have) { // The file of the new timeline must also have the beginning of the segment.
+		if existing, err = own.Read(have-have%s.size, have); err != nil {
+			return err
+		}
+		have, rest = have-have%s.size, append(existing, rest...)
 	}
-	return r.file.Sync()
+	err = s.eachFile(have, rest, os.O_CREATE, func(file *os.File, part []byte, offset int64) (int, error) {
+		if err := file.Truncate(int64(s.size)); err != nil {
+			return 0, err
+		}
+		return file.WriteAt(part, offset)
+	})
+	return errors.Join(err, atomicfile.Sync(s.dir.Join("pg_wal")))
 }
 
-// segmentRange is the beginning of a range of WAL in an open segment file.
-type segmentRange struct {
-	file   *os.File
-	start  wal.LSN
-	offset int64 // of start in file
-}
-
-// openRange opens the range that ReadRange reads. A range must not begin or complete a segment, because only the WAL
-// receiver can safely create segment files and their archive status.
-func (w *Files) openRange(from wal.Position, to wal.LSN) (segmentRange, error) {
-	c, err := datadir.ReadFullControl(w.dir.Path)
-	if err != nil {
-		return segmentRange{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+// HasRecord reports whether the record after the position replayed is complete in WAL that ends at end.
+func (s Segments) HasRecord(replayed, end wal.LSN) (bool, error) {
+	const lengthSize = 4 // XLogRecord.xl_tot_len
+	switch {
+	case replayed >= end:
+		return false, nil
+	case replayed%s.size == 0:
+		replayed += datadir.SegmentHeaderSize
+	case replayed%datadir.PageSize == 0:
+		replayed += datadir.PageHeaderSize
 	}
-	size := wal.LSN(c.SegmentSize)
-	if to < from.LSN || to-from.LSN > wal.MaxTransfer {
-		return segmentRange{}, fmt.Errorf("invalid range for a WAL transfer: from %v to %v", from.LSN, to)
-	}
-	if from.LSN%size == 0 || from.LSN/size != to/size {
-		return segmentRange{}, fmt.Errorf("the WAL from %v to %v is not inside one segment", from.LSN, to)
-	}
-	start := from.LSN - min(datadir.PageSize, from.LSN%size)
-	file, err := os.OpenFile(w.dir.WALFile(wal.SegmentName(from.Timeline, start, c.SegmentSize)), os.O_RDWR, 0)
-	return segmentRange{file: file, start: start, offset: int64(start % size)}, err
+	length, err := s.Read(replayed, replayed+lengthSize)
+	return wal.RecordEnd(replayed, uint64(binary.NativeEndian.Uint32(length)), uint64(s.size)) <= end, err
 }
