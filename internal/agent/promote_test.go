@@ -172,7 +172,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		n.store.Clear()
 		b.until("healthy", 40*time.Second, b.healthy)
 		require.Equal(t, copies+1, calls(n, "Clone")+calls(n, "Rewind"))
-		require.Equal(t, b.leader().name, n.named())
+		require.Empty(t, n.named(), "timeline 2 must be gone")
 	})
 }
 
