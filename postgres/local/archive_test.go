@@ -146,7 +146,7 @@ func TestTwoPromotionsFromOneSegment(t *testing.T) {
 	partial := filepath.Join(archive, a.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")+".partial")
 	b.must(os.WriteFile(partial, []byte("of an earlier promotion"), 0o600))
 
-	b.must(b.Promote(t.Context(), ""))
+	b.must(b.Promote(t.Context(), "", 0))
 	b.eventually("the partial segment is skipped", func() bool {
 		b.Observe(t.Context())
 		return fsutil.Exists(b.dir.Join("pg_wal", "archive_status", filepath.Base(partial)+".done"))
