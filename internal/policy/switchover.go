@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -73,7 +74,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	case to.Name == "":
 		return drop("the candidate %q is not a member", r.Candidate)
 	}
-	return drop("the candidate %q cannot be promoted: %s", r.Candidate, to.Why)
+	return drop("the candidate %q cannot be promoted: %s", r.Candidate, cmp.Or(to.Why, "it is not streaming from the leader"))
 }
 
 // refuseLeaderChange clears the switchover or failover request in the failover key, and leaves the reason for its sender.
@@ -122,8 +123,12 @@ func awaitTargetStreaming(target string) Decision {
 
 // mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
 // receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
+//
+// Safety: the remote cluster may lack the last WAL of a primary that has just been demoted. A pgregent member then waits
+// for it (invariant I15), but a Patroni member would take over at once.
 func mayHandOver(v View, to Candidate) bool {
-	getsRestFromRemote := isStandbyClusterReplica(v) && to.Running
+	wouldAbandonWAL := to.Patroni && v.Server.Process == ProcessNone
+	getsRestFromRemote := isStandbyClusterReplica(v) && to.Running && !wouldAbandonWAL
 	return to.Eligible && (to.Connected || getsRestFromRemote)
 }
 
