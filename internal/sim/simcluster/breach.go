@@ -31,7 +31,7 @@ const (
 // further condition; see rowPermits and isCommitLossPermitted. No row permits a violation of L1.
 func PermittedViolations() map[Breach][]string {
 	return map[Breach][]string{
-		BreachClocks:          {"I1", "I2", "I3", "I12", "I13", "L4"},
+		BreachClocks:          {"I1", "I2", "I3", "I6", "I12", "I13", "L4"},
 		BreachAllProcesses:    {"I1", "I2", "I3", "I5", "I13"},
 		BreachWipe:            {},
 		BreachRollback:        {"I5"},

@@ -41,6 +41,8 @@ type oracle struct {
 	lineageNode      *Node
 	// lineageTipBeforeRollback is where the lineage ended when its server was rolled back while it ran.
 	lineageTipBeforeRollback *walRecord
+	// unfinishedPromotions holds the end-of-recovery record of each promotion since then whose server has accepted no writes.
+	unfinishedPromotions []*walRecord
 	// isLineageRecordLost is set from an operator's write of the lease record, which names the lineage, until a primary
 	// writes the record again.
 	isLineageRecordLost bool

@@ -41,7 +41,7 @@ func (w *World) onPrimaryWritable(n *Node) {
 			t.lastWritable = this
 		}
 		t.lineageTip, t.lineageTipAtOpen, t.lineageNode = n.disk.walTip, n.disk.walTip, n
-		t.lineageTipBeforeRollback, t.forcedCandidate = nil, nil
+		t.lineageTipBeforeRollback, t.forcedCandidate, t.unfinishedPromotions = nil, nil, nil
 		t.isLineageRecordLost = t.isRecordByOperator && !n.isPatroni
 		t.areCommitsDestroyed = false
 	}
@@ -108,6 +108,9 @@ func (w *World) checkMayBecomePrimary(n *Node, action string) {
 // checkLineage checks that the candidate's WAL is a prefix of the last primary's, or the reverse.
 func (w *World) checkLineage(n *Node) {
 	t, tip := &w.oracle, n.disk.walTip
+	for slices.Contains(t.unfinishedPromotions, tip) { // Such a timeline holds no data, and abandons the WAL after its fork as any promotion does.
+		tip = tip.parent
+	}
 	if !tip.hasDivergedFrom(t.lineageTip) {
 		return
 	}

@@ -96,6 +96,7 @@ func (n *Node) stallPromotion(end *walRecord) bool {
 		return false
 	}
 	n.pg.stalledPromotion = &stalledPromotion{end: end, endsAtShutdown: isLate}
+	n.w.oracle.unfinishedPromotions = append(n.w.oracle.unfinishedPromotions, end)
 	n.disk.standbySignal = false // PostgreSQL has removed it
 	n.w.logf(n, "postgres: the promotion stalls on timeline %d", end.branch.tli)
 	return true
