@@ -17,7 +17,7 @@ type fault struct {
 	// isTolerated reports that writes must resume while the fault lasts, if it is the only one.
 	isTolerated bool
 	// isAlone keeps other faults and operations away. A member that returns without its latest writes, together with a second
-	// fault, is outside the guarantees (docs/safety.md, "Snapshots and backups of a member").
+	// fault, is outside the guarantees (docs/safety.md, "Beyond the assumptions").
 	isAlone bool
 	// hitsAllMachines keeps other faults away.
 	hitsAllMachines bool
