@@ -105,7 +105,7 @@ func TestPrePromoteRefuses(t *testing.T) {
 		})
 		b.until("another member is the leader", 10*time.Second, func() bool { return b.leader() == other || b.leader() == old })
 		require.Same(t, server, refuses.fake.Process(), "the replica must keep running")
-		require.EqualValues(t, 2, b.leader().fake.State().Timeline)
+		require.EqualValues(t, 3, b.leader().fake.State().Timeline, "the refused promotion has announced timeline 2")
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.until("the member is eligible again after a ttl", 20*time.Second, func() bool {
 			return refuses.node.Report().Ineligible == ""
