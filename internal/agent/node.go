@@ -160,7 +160,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.rollback = lineage.NewRollbackDetector(env, n.store, n.config, n.postgres, n.server, n.guard, n.lease, n.peers, n.lineage)
 	n.formerRemote = lineage.NewFormerRemoteMonitor(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
 
-	n.syncRep = replication.NewSync(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
+	n.syncRep = replication.NewSync(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage, n.peers)
 	n.archive = replication.NewBacklogArchiver(env, n.store, n.config, n.postgres, n.server, n.lease)
 	n.slots = replication.NewSlots(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers, n.archive)
 	n.walAvailability = replication.NewWALRemovalDetector(env, n.store, n.config, n.postgres, n.server)

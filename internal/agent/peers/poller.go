@@ -260,6 +260,15 @@ func (p *Poller) peerMayRememberLease(a response) bool {
 	return hasStatus && !hasRecord && !a.status.Pgregent.LeaseRevision.IsBlank()
 }
 
+// LatestResponse returns what a member has last responded, however long ago. It is empty if the member has not been polled.
+func (p *Poller) LatestResponse(m cluster.Member) policy.Peer {
+	a, ok := p.responses[m.Name]
+	if !ok {
+		return policy.Peer{}
+	}
+	return api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.PolicyPeer(m)
+}
+
 // View returns the policy's view of the other members.
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
@@ -273,7 +282,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
-			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.PolicyPeer(m)
+			one = p.LatestResponse(m)
 			one.Age, one.Connected = now-a.requestedAt, connected
 			one.Disconnected = one.Reachable && p.hasDisconnectedFromLeader(a)
 			one.Record = p.compareLeaseRecord(a)

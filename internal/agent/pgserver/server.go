@@ -38,7 +38,7 @@ type Server struct {
 
 	postgres.Status
 	observedAt time.Duration // start of the observation that produced Status
-	// StandbyLostAt is when a streaming standby last disconnected, or 0.
+	// StandbyLostAt is when the stream of a synchronous standby was last found to have ended, or 0.
 	StandbyLostAt time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
 	// upstream may since have been rewound, and have different WAL at the same positions. ReconnectedUnverified reports
@@ -325,7 +325,7 @@ func (s *Server) Run(ctx context.Context) {
 		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
-		if countStreamingStandbys(seen) < countStreamingStandbys(l.lastStatus) {
+		if hasLostSyncStandby(l.lastStatus, seen) {
 			s.StandbyLostAt = s.host.Now()
 		}
 		s.updateExitWatch(ctx, l.lastStatus, seen)
@@ -363,6 +363,14 @@ func countStreamingStandbys(s postgres.Status) (n int) {
 		}
 	}
 	return n
+}
+
+// hasLostSyncStandby reports whether a connection that could acknowledge commits in one observation is gone in the next.
+func hasLostSyncStandby(before, after postgres.Status) bool {
+	return slices.ContainsFunc(before.Walsenders, func(w postgres.Walsender) bool {
+		continues := func(o postgres.Walsender) bool { return o.PID == w.PID && o.State == w.State }
+		return w.State == "streaming" && w.SyncState != "async" && !slices.ContainsFunc(after.Walsenders, continues)
+	})
 }
 
 // UseLatestObservation makes the newest observation the current Status and returns its number. It waits briefly for a

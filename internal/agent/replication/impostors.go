@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,9 +21,9 @@ import (
 //
 // The leader verifies each new replication connection that carries a member's name. It notes its own WAL position as a
 // challenge. The connection is the member's when it is the only one of that name that flushes WAL beyond that position,
-// and the member's own key then reports WAL beyond it as streamed. Otherwise the name is suspect, and is removed from
-// the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are not
-// compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
+// and the member then reports WAL beyond it as streamed, in its key or over its REST API. Otherwise the name is suspect, and
+// is removed from the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are
+// not compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
 
 // senderIdentityCheck is the verification of the WAL senders that carry one member's name.
 type senderIdentityCheck struct {
@@ -79,7 +80,7 @@ func (c *Sync) senderVerificationTimeout() time.Duration {
 
 // verifySenderIdentities updates the checks from the primary's status, and reports the suspect names. It returns true
 // if WAL should be written.
-func (c *Sync) verifySenderIdentities() (needWAL bool) {
+func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 	byName := map[string][]postgres.Walsender{}
 	for _, w := range c.server.Walsenders {
 		if name, ok := c.acknowledgingMember(w.ApplicationName); ok && w.Flushed != 0 {
@@ -93,8 +94,11 @@ func (c *Sync) verifySenderIdentities() (needWAL bool) {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check := c.senderChecks[name]
-		if check.observe(byName[name], c.server.Current, c.lsnPublishedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
+		if check.observe(byName[name], c.server.Current, c.lsnReportedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
 			needWAL = true
+		}
+		if !check.verified && check.confirmDeadline != 0 { // The DCS may be applying the member's writes late.
+			c.peers.PollInBackground(ctx, "", false, 0)
 		}
 		if check.suspectedImpostor {
 			suspects = append(suspects, impostorProblem(name, byName[name]))
@@ -118,16 +122,20 @@ func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
 	return "", false
 }
 
-// lsnPublishedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
-func (c *Sync) lsnPublishedBy(name string) wal.LSN {
+// lsnReportedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
+func (c *Sync) lsnReportedBy(name string) (lsn wal.LSN) {
 	m, _ := c.store.Member(name)
-	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
-	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported
-	cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name
-	if !streaming || cascading {
+	if cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name; cascading {
 		return 0
 	}
-	return max(m.Location, m.ReceiveLSN)
+	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
+	if m.ReplicationState == cluster.ReplicationStreaming || unreported {
+		lsn = max(m.Location, m.ReceiveLSN)
+	}
+	if p := c.peers.LatestResponse(m); p.Streaming {
+		lsn = max(lsn, p.End.LSN)
+	}
+	return lsn
 }
 
 // isSuspectedImpostor reports whether another server may be acknowledging commits under a member's name.

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
@@ -38,6 +39,7 @@ type Sync struct {
 	server   *pgserver.Server
 	lease    *leaseholder.Holder
 	lineage  *lineage.Tracker
+	peers    *peers.Poller
 
 	standbysHaveAllData bool // see SetStandbysHaveAllData
 	replicaStandbyNames replicaStandbyNames
@@ -48,7 +50,7 @@ type Sync struct {
 
 // NewSync returns a Sync that manages no server yet.
 func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, lineage *lineage.Tracker) *Sync {
+	server *pgserver.Server, lease *leaseholder.Holder, lineage *lineage.Tracker, poller *peers.Poller) *Sync {
 	return &Sync{
 		self:     env.Self,
 		host:     env.Host,
@@ -61,6 +63,7 @@ func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, 
 		server:   server,
 		lease:    lease,
 		lineage:  lineage,
+		peers:    poller,
 	}
 }
 
@@ -81,7 +84,6 @@ type primaryRunState struct {
 
 	pendingAcks          *syncrep.Acks // the change in progress; until it completes, either value may apply
 	standbyLastSeenAt    time.Duration // when an eligible standby was last connected
-	hasStandby           bool          // an eligible standby was connected in the last HA cycle
 	hadStandby           bool          // an eligible standby has connected to this primary
 	refreshPending       bool          // scheduleEarlyObservation has scheduled an observation
 	standbyNamesMismatch bool          // the server reports a value other than standbyNames
@@ -191,7 +193,7 @@ func (c *Sync) RecordSyncKeyWrite(err error) {
 
 // reconcileStep is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
 func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
-	if c.verifySenderIdentities() {
+	if c.verifySenderIdentities(ctx) {
 		c.acksKnown = false // Applying synchronous_standby_names again writes a WAL record.
 		c.scheduleEarlyObservation(ctx)
 	}
@@ -203,11 +205,9 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	if len(wanted.Active) > 0 {
 		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
 		c.switchoverFrom = ""
-	} else if c.hasStandby {
-		// The previous cycle can be a whole loop_wait ago, which would leave the standby no time to reconnect (invariant I6).
-		c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.server.StandbyLostAt)
 	}
-	c.hasStandby = len(wanted.Active) > 0
+	// A standby may have streamed long after the last cycle that saw it, and must get a whole loop_wait to reconnect (invariant I6).
+	c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.server.StandbyLostAt)
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the

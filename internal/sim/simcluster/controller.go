@@ -186,8 +186,8 @@ func (n *Node) controlData() postgres.Control {
 func (n *Node) walsenders() (out []postgres.Walsender) {
 	for _, o := range n.w.nodes {
 		if o.pg.streaming && o.pg.streamSource == n {
-			out = append(out, postgres.Walsender{ApplicationName: o.name, State: "streaming", Flushed: o.disk.walTip.lsn,
-				Replayed: o.replayLSN()})
+			out = append(out, postgres.Walsender{PID: o.pg.senderPID, ApplicationName: o.name, State: "streaming",
+				Flushed: o.disk.walTip.lsn, Replayed: o.replayLSN()})
 		}
 	}
 	return out

@@ -39,6 +39,8 @@ type postgresServer struct {
 	upstream              string // the primary_conninfo in effect
 	streaming             bool
 	streamSource          *Node                // the node that the WAL receiver is connected to
+	senderPID             int                  // the WAL sender that serves it there
+	lastSenderPID         int                  // this server's newest WAL sender
 	walInTransit          bool                 // WAL is in transit
 	runningStatements     []*inFlightStatement // statements in flight
 	syncStandbyNames                           // synchronous_standby_names in effect
@@ -231,8 +233,11 @@ func (n *Node) pgPromote(epoch uint64, id string, minTimeline wal.Timeline, done
 		done(errInjected)
 		return
 	}
-	gen := n.pg.generation
+	gen, wasPromoting := n.pg.generation, n.pg.promoting
 	n.pg.launchedAsPrimary, n.pg.epoch, n.pg.promoting, n.pg.onStartOrPromoteDone = true, epoch, true, done
+	if wasPromoting { // A restarted agent repeats the request, which has no effect.
+		return
+	}
 	n.pg.streaming, n.pg.streamSource, n.pg.walInTransit = false, nil, false
 	n.pg.postmaster.postAfter(w.randomDuration(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
 		if n.pg.generation != gen || n.pg.state != pgRunning {

@@ -13,12 +13,13 @@ func (n *Node) IsReplaceable() bool {
 	w := n.w
 	leader, members := w.soleLeader(), w.Nodes()
 	c := cluster.FromSnapshot(w.store.snapshot())
-	isOrdinaryCluster := leader != nil && leader.Writable() && !c.Config.StandbyCluster && !c.Config.Pause
+	record, _ := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
+	isPaused := c.Config.Pause || record.Paused // A pause ends with the leader's next renewal.
+	isOrdinaryCluster := leader != nil && leader.Writable() && !c.Config.StandbyCluster && !isPaused
 	keepsMajority := len(w.raft.voters) == 0 || len(w.raft.voters) >= 3
 	if !isOrdinaryCluster || !keepsMajority || len(members) < 2 {
 		return false
 	}
-	record, _ := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
 	for _, m := range members {
 		mayVote := !c.Config.FailsafeMode || slices.Contains(record.Members, m.name)
 		isCurrent := m.AgentRunning() && !m.failsToFollow(leader) && mayVote

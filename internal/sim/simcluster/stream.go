@@ -46,7 +46,8 @@ func (n *Node) connectWALReceiver() {
 		return
 	}
 	w.checkStreamContinuesWAL(n, up)
-	n.pg.streaming, n.pg.streamSource = true, up
+	up.pg.lastSenderPID++
+	n.pg.streaming, n.pg.streamSource, n.pg.senderPID = true, up, up.pg.lastSenderPID
 	n.onWALReceived(n.pg.generation, up, up.pg.generation)
 }
 
