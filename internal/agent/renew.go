@@ -153,7 +153,9 @@ func (n *Node) updatedLeaseMetadata(announce cluster.Promotion) json.RawMessage 
 // member has been promoted since. Otherwise it returns metadata unchanged.
 func (n *Node) standbyLeaderMetadata(metadata cluster.LeaseMetadata) cluster.LeaseMetadata {
 	stillRemote := n.lineage.DataFromRemoteCluster && (metadata.StandbyLeader || metadata.Promotion.ID == "")
-	if (n.config.StandbyCluster || stillRemote) && n.server.Role != postgres.RolePrimary {
+	// A promotion that has begun cannot be taken back, so its announcement must stay (invariant I12).
+	mayBePrimary := n.server.Role == postgres.RolePrimary || n.guard.Postmaster.Running && n.guard.Postmaster.Primary
+	if (n.config.StandbyCluster || stillRemote) && !mayBePrimary {
 		receives := n.server.Streaming && n.server.UpstreamMember() == policy.RemoteUpstream || n.config.Remote.Host == ""
 		return ancestry.MetadataForStandbyLeader(metadata, n.lineage.LocalBranch(), receives)
 	}

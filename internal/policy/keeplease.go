@@ -119,7 +119,7 @@ func lineageUnpublished(v View) bool {
 	receivesRemoteWAL := streamsFromRemote || v.Cluster.Config.Remote.Host == "" // Without a host, it uses the archive.
 	current := ancestry.MetadataForStandbyLeader(meta, v.Server.Branch, receivesRemoteWAL)
 	awaitsFirstPromotion := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
-	isStandbyLeader := !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
+	isStandbyLeader := !v.Server.mayAcceptWrites() && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
 	isRecorded := meta.StandbyLeader && ancestry.SameLineage(meta, current)
 	return isStandbyLeader && !isRecorded
 }

@@ -259,7 +259,8 @@ func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) 
 	recorded, isRecorded := flushed.Members[name]
 	commitsWaited := c.isSynchronous() && flushed.CommitsWait && isSyncLeader(sync, flushed.Primary)
 	hasAcknowledgedWAL := sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
-	// An announcement resets CommitsWait. Until its member has run as the primary, one with the same WAL is as good as it was.
+	// The announcement of a promotion resets CommitsWait. If that promotion stalls, the next candidate would lose its exemption,
+	// although no commit has been acknowledged since. It keeps the exemption if it has all WAL that the stalled candidate had.
 	announced := v.Lease.Metadata.Promotion
 	isUnfinished := flushed.Primary == announced.Member() && flushed.Members[flushed.Primary].Timeline < announced.Timeline
 	equalsCandidate := c.isSynchronous() && isUnfinished && !endsBefore(end, wal.Position{Timeline: announced.Timeline - 1, LSN: announced.LSN})
