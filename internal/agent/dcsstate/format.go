@@ -16,8 +16,8 @@ import (
 // one and overwrite it with its saved copy. If it is the leader, its renewals fail because the record has changed, and
 // it is fenced at its deadline. Only failsafe grants can extend that, and members that have voted for a successor give
 // none.
-func checkFormat(snap dcs.Snapshot) error {
-	if _, err := parseLeaseRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
+func (s *Store) checkFormat(snap dcs.Snapshot) error {
+	if _, err := s.Tracker.parseLeaseRecord(snap); errors.Is(err, versioned.ErrUnsupported) {
 		return err
 	}
 	if item, ok := snap.Item(cluster.KeyUpgrade); ok {

@@ -51,6 +51,9 @@ type KnownStateTracker struct {
 
 	startupEpoch uint64 // the epoch that Store.ReadCluster has read, until Observe records the state
 
+	parsedValue  string // see parseLeaseRecord
+	parsedRecord lease.Record
+
 	logLimiter     component.LogLimiter
 	hasClusterData bool // the data directory belongs to the saved cluster; see SetHasClusterData
 	dirty          bool

@@ -17,9 +17,17 @@ import (
 // configuration. Each member saves a copy of these keys. If its copy is newer than the DCS, it writes the copy back
 // before it uses anything that it has read (rule R16), so all other rules can assume that the DCS never goes backwards.
 
-func parseLeaseRecord(snap dcs.Snapshot) (lease.Record, error) {
+// parseLeaseRecord returns the lease record in snap. It keeps the last valid one, because most reads return it again.
+func (t *KnownStateTracker) parseLeaseRecord(snap dcs.Snapshot) (lease.Record, error) {
 	item, _ := snap.Item(lease.KeyLease)
-	return lease.ParseRecord(item.Value)
+	if t.parsedValue == "" || t.parsedValue != string(item.Value) {
+		record, err := lease.ParseRecord(item.Value)
+		if err != nil {
+			return lease.Record{}, err
+		}
+		t.parsedValue, t.parsedRecord = string(item.Value), record
+	}
+	return t.parsedRecord, nil
 }
 
 func replaceRecordTxn(snap dcs.Snapshot, record lease.Record) (dcs.Txn, error) {
@@ -45,7 +53,7 @@ func (t *KnownStateTracker) needsRepair(snap dcs.Snapshot) bool {
 	if hasRecord := t.Lease.Epoch != 0 && !t.Lease.Void; !hasRecord || t.isFromAnotherScope() {
 		return false
 	}
-	if record, err := parseLeaseRecord(snap); err == nil {
+	if record, err := t.parseLeaseRecord(snap); err == nil {
 		return t.Lease.Revision().Supersedes(record.Revision())
 	}
 	switch c := cluster.FromSnapshot(snap); {
@@ -63,7 +71,7 @@ func (t *KnownStateTracker) repairTxn(snap dcs.Snapshot) (dcs.Txn, error) {
 	record.RestoredAt = record.Stamp()
 	txn, err := replaceRecordTxn(snap, record)
 	ops := t.missingKeyOps(snap)
-	if stored, err := parseLeaseRecord(snap); err == nil {
+	if stored, err := t.parseLeaseRecord(snap); err == nil {
 		ops = append(ops, t.outdatedKeyOps(snap, stored)...)
 	}
 	for _, op := range ops {
@@ -142,7 +150,7 @@ func (s *Store) readAndRepair(ctx context.Context) (dcs.Snapshot, error) {
 	for {
 		snap, err := s.Client.Read(ctx)
 		if err == nil {
-			err = checkFormat(snap)
+			err = s.checkFormat(snap)
 		}
 		if err != nil || !s.Tracker.needsRepair(snap) {
 			return snap, err

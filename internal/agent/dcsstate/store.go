@@ -175,7 +175,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 // canUseCachedSnapshot reports whether a snapshot from the watch cache can be used without further DCS requests: its
 // format is supported, and it needs neither a repair nor the list of data members.
 func (s *Store) canUseCachedSnapshot(snap dcs.Snapshot) bool {
-	return checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
+	return s.checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
 
 // ReadErrorText returns the error of the last read on one line, or "".
@@ -276,7 +276,7 @@ func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	if err != nil {
 		return cluster.Cluster{}, err
 	}
-	if record, err := parseLeaseRecord(snap); err == nil {
+	if record, err := s.Tracker.parseLeaseRecord(snap); err == nil {
 		s.Tracker.startupEpoch = record.Epoch
 	}
 	return cluster.FromSnapshot(snap), nil
