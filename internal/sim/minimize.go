@@ -12,25 +12,22 @@ import (
 // Minimize simplifies a failed run for as long as the same check fails first. It drops commands, and
 // options of the model and the cluster, until none can go or maxRejected is reached, so what remains describes the cause.
 //
-// That takes hundreds of replays. Minimize first drops whole kinds of faults, members and settings, which takes few, and
-// stops there if isEnough is not nil and returns true.
-func Minimize(r Result, isEnough func(Result) bool) Result {
+// That takes hundreds of replays. Minimize first drops whole kinds of faults, members and settings, which takes few.
+func Minimize(r Result) Result {
 	m := &minimizer{best: r, rejected: map[string]bool{}}
 	m.tryReplace(modelCommand, modelCommand+1, withoutRandomness(r.Commands[modelCommand]))
 	m.dropCommandsByName()
 	m.dropArguments(clusterCommand)
-	if isEnough == nil || !isEnough(m.best) {
-		for size := 0; size != m.size(); {
-			size = m.size()
-			m.mergeRunCommands()
-			m.dropCommands()
-			m.dropArguments(modelCommand)
-			m.dropArguments(clusterCommand)
-		}
-		// The kinds of faults decide which known failure explains the run, so they are tried again even beyond maxRejected.
-		clear(m.rejected)
-		m.dropCommandsByName()
+	for size := 0; size != m.size(); {
+		size = m.size()
+		m.mergeRunCommands()
+		m.dropCommands()
+		m.dropArguments(modelCommand)
+		m.dropArguments(clusterCommand)
 	}
+	// Failures are grouped by their kinds of faults, so those are tried again even beyond maxRejected.
+	clear(m.rejected)
+	m.dropCommandsByName()
 	m.best.Seed = r.Seed
 	return m.best
 }

@@ -91,7 +91,7 @@ func TestMinimize(t *testing.T) {
 		"slow-wal b 1s", "run 2s", "kill-postgres b", "run 3s", "freeze a 30s", "run 1s", "lose-reply b", "run 20s"})
 	require.NotEmpty(t, r.Violations)
 	require.Equal(t, []string{"model bug=the_guard_has_no_deadline", "cluster a", "freeze a 30s", "run 21s"},
-		sim.Minimize(r, nil).Commands)
+		sim.Minimize(r).Commands)
 }
 
 // TestDefaultGetsMostSeeds checks that the cluster that "pgregent init" creates is the one that is tested most.
@@ -154,7 +154,8 @@ func readTable(t *testing.T, page, heading string) map[string][]string {
 const bugSearchSeeds = 5000
 
 // alwaysPasses reports whether a schedule violates no invariant, with its own delays and with 20 others. A bug changes
-// the timing of a run, which can expose a known failure by chance. That must not count as a detection of the bug.
+// the timing of a run, which can make a schedule beyond the assumptions fail by chance. That must not count as a
+// detection of the bug.
 func alwaysPasses(commands []string) bool {
 	_, fails := firstFailure(commands, 20, func(r sim.Result) bool { return len(r.Violations) > 0 || r.Err != nil })
 	return !fails

@@ -22,9 +22,8 @@ import (
 
 // exploration holds the results of one run of the program.
 type exploration struct {
-	known []sim.KnownFailure
-	dir   string
-	log   io.Writer
+	dir string
+	log io.Writer
 
 	skipsMinimizing bool
 
@@ -39,17 +38,17 @@ type exploration struct {
 
 // failureGroup is a set of failures that appear to have one cause.
 type failureGroup struct {
-	name  string // that of the known failure, if there is one
-	isNew bool
+	name  string
 	count int
-	// For new failures, check and faults are those of the first minimized scenario.
+
+	// check and faults are those of the first minimized scenario.
 	check  string
 	faults []string
 }
 
-func newExploration(known []sim.KnownFailure, out string, first uint64, log io.Writer) (*exploration, error) {
+func newExploration(out string, first uint64, log io.Writer) (*exploration, error) {
 	dir := filepath.Join(out, fmt.Sprint(first))
-	return &exploration{known: known, dir: dir, log: log, seeds: map[string]uint64{}, failures: map[string]int{},
+	return &exploration{dir: dir, log: log, seeds: map[string]uint64{}, failures: map[string]int{},
 		exemptions: map[simcluster.Exemption]int{}, outcomes: map[simcluster.Breach]map[string]int{}}, os.MkdirAll(dir, 0o755)
 }
 
@@ -66,7 +65,7 @@ func (e *exploration) run(ctx context.Context, configurations []sim.Configuratio
 				r := c.Run(first + n)
 				e.countOutcome(r)
 				if len(r.Violations) > 0 && !e.skipsMinimizing {
-					r = sim.Minimize(r, e.hasEnoughExamplesOf)
+					r = sim.Minimize(r)
 				}
 				e.record(c.Name, r)
 			}
@@ -96,17 +95,6 @@ func (e *exploration) totalSeeds() (total uint64) {
 		total += n
 	}
 	return total
-}
-
-// hasEnoughExamplesOf reports whether a partly minimized failure is clearly a known one that already has several minimized
-// examples. Finishing it would take as long as a hundred new seeds.
-func (e *exploration) hasEnoughExamplesOf(r sim.Result) bool {
-	const enoughExamples = 2
-	name := sim.MatchKnownFailure(e.known, r)
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return sim.ClearlyMatchesKnownFailure(e.known, r) &&
-		slices.ContainsFunc(e.groups, func(g *failureGroup) bool { return g.name == name && g.count >= enoughExamples })
 }
 
 // countOutcome counts the exemptions of a seed, and what its breach has led to.
@@ -147,27 +135,22 @@ func (e *exploration) record(configuration string, r sim.Result) {
 	violation := strings.ReplaceAll(strings.TrimSpace(r.Violations[0].String()), "\n", "\n#   ")
 	text := fmt.Sprintf("# %s\n%s\n", violation, strings.Join(r.Commands, "\n"))
 	e.err = errors.Join(e.err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
-	if g.isNew && g.count == 1 {
+	if g.count == 1 {
 		fmt.Fprintf(e.log, "new failure: %s\n", path)
 	}
 }
 
-// groupOf returns the group of a minimized failure. One that is not known joins a new group in which the same check
-// fails with the same kinds of commands, or with fewer.
+// groupOf returns the group of a minimized failure: one in which the same check fails with the same kinds of commands, or with
+// fewer.
 func (e *exploration) groupOf(r sim.Result) *failureGroup {
-	g := &failureGroup{name: sim.MatchKnownFailure(e.known, r)}
-	belongs := func(other *failureGroup) bool { return other.name == g.name }
-	if g.name == "" || e.skipsMinimizing {
-		g.isNew, g.check, g.faults = true, r.Violations[0].Check, sim.FaultCommandNames(r.Commands)
-		if e.skipsMinimizing { // Most of its faults are irrelevant.
-			g.faults = []string{fmt.Sprint(r.Breaches)}
-		}
-		digest := crc32.ChecksumIEEE([]byte(g.check + strings.Join(g.faults, " ")))
-		g.name = fmt.Sprintf("new-%s-%08x", r.Violations[0].ID, digest)
-		belongs = func(other *failureGroup) bool {
-			isMissing := func(fault string) bool { return !slices.Contains(g.faults, fault) }
-			return other.check == g.check && !slices.ContainsFunc(other.faults, isMissing)
-		}
+	g := &failureGroup{check: r.Violations[0].Check, faults: sim.FaultCommandNames(r.Commands)}
+	if e.skipsMinimizing { // Most of its faults are irrelevant.
+		g.faults = []string{fmt.Sprint(r.Breaches)}
+	}
+	g.name = fmt.Sprintf("%s-%08x", r.Violations[0].ID, crc32.ChecksumIEEE([]byte(g.check+strings.Join(g.faults, " "))))
+	belongs := func(other *failureGroup) bool {
+		isMissing := func(fault string) bool { return !slices.Contains(g.faults, fault) }
+		return other.check == g.check && !slices.ContainsFunc(other.faults, isMissing)
 	}
 	if i := slices.IndexFunc(e.groups, belongs); i >= 0 {
 		return e.groups[i]
@@ -176,7 +159,7 @@ func (e *exploration) groupOf(r sim.Result) *failureGroup {
 	return g
 }
 
-// summarize prints the results and saves them in summary.txt. It returns an error if there are new failures.
+// summarize prints the results and saves them in summary.txt. It returns an error if a seed has failed.
 func (e *exploration) summarize() error {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -207,21 +190,14 @@ func (e *exploration) summarize() error {
 
 	fmt.Fprintln(w, "\nFAILURE\tSEEDS")
 	slices.SortFunc(e.groups, func(a, b *failureGroup) int { return cmp.Or(b.count-a.count, cmp.Compare(a.name, b.name)) })
-	newGroups := 0
 	for _, g := range e.groups {
-		fmt.Fprintf(w, "%s\t%d", g.name, g.count)
-		if g.isNew {
-			fmt.Fprintf(w, "\t%s", strings.Join(g.faults, " "))
-			newGroups++
-		}
-		fmt.Fprintln(w)
+		fmt.Fprintf(w, "%s\t%d\t%s\n", g.name, g.count, strings.Join(g.faults, " "))
 	}
 	err := w.Flush()
 	fmt.Fprint(e.log, b.String())
 	err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "summary.txt"), []byte(b.String()), 0o644))
-	if newGroups > 0 {
-		err = errors.Join(err, fmt.Errorf("%d groups of failures are not known; fix them or record them, see docs/internals/simulation.md",
-			newGroups))
+	if failed > 0 {
+		err = errors.Join(err, fmt.Errorf("%d seeds have failed; see docs/internals/simulation.md", failed))
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 // and write scenarios that reproduce them.
 func TestExploration(t *testing.T) {
 	buggy := sim.Options{Bug: simcluster.BugNoGuardDeadline, Only: true, NoFailsafe: true, Focus: []string{"freeze"}}
-	e, err := newExploration(nil, t.TempDir(), 1, io.Discard)
+	e, err := newExploration(t.TempDir(), 1, io.Discard)
 	require.NoError(t, err)
 	require.NoError(t, e.run(t.Context(), []sim.Configuration{{Name: "buggy", Seeds: 3, Options: buggy},
 		{Name: "correct", Seeds: 1, Options: sim.Options{Only: true, Focus: []string{"switchover"}}}}, 1, 12))
@@ -24,9 +24,9 @@ func TestExploration(t *testing.T) {
 	require.Equal(t, map[string]uint64{"buggy": 9, "correct": 3}, e.seeds)
 	require.Zero(t, e.failures["correct"])
 	require.Greater(t, e.failures["buggy"], len(e.groups))
-	require.Error(t, e.summarize(), "new failures make the program fail")
+	require.Error(t, e.summarize(), "failures make the program fail")
 
-	files, err := filepath.Glob(filepath.Join(e.dir, "new-*", "*.txt"))
+	files, err := filepath.Glob(filepath.Join(e.dir, "*", "*.txt"))
 	require.NoError(t, err)
 	require.Len(t, files, e.failures["buggy"])
 	for _, file := range files {

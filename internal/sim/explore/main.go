@@ -6,7 +6,7 @@
 //	explore [-for 20m] [-first SEED] [-seeds N] [-tier within|beyond] [-config REGEXP] [-minimize=false] [-out DIRECTORY]
 //	explore SCENARIO...
 //
-// The first form exits with status 1 if a failure is not among the known ones. The second form plays scenario files and
+// The first form exits with status 1 if a seed fails. The second form plays scenario files and
 // prints what every member decides and does.
 package main
 
@@ -32,9 +32,8 @@ func main() {
 	limit := flag.Uint64("seeds", 0, "stop after this many seeds in total; 0 means no limit")
 	pattern := flag.String("config", "", "a regular expression for the whole name of the configurations to run; empty for all")
 	tier := flag.String("tier", "", "run only the configurations that are within the assumptions, or only those beyond them")
-	minimize := flag.Bool("minimize", true, "minimize failures; without that, none is attributed to a known failure")
+	minimize := flag.Bool("minimize", true, "minimize the scenario of each failure")
 	out := flag.String("out", "bin/explore", "the directory in which each run gets a subdirectory for its scenarios")
-	known := flag.String("known", "internal/sim/testdata/known", "the directory of the known failures")
 	flag.Parse()
 	debug.SetGCPercent(800) // Each seed creates a small, short-lived world.
 
@@ -43,7 +42,7 @@ func main() {
 		err = replayFiles(flag.Args())
 	} else {
 		err = explore(options{budget: *budget, first: *first, limit: *limit, tier: sim.Tier(*tier), pattern: *pattern,
-			knownDir: *known, out: *out, minimize: *minimize})
+			out: *out, minimize: *minimize})
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "explore:", err)
@@ -68,12 +67,12 @@ func replayFiles(files []string) error {
 
 // options holds the flags of the first form.
 type options struct {
-	budget        time.Duration
-	first, limit  uint64
-	tier          sim.Tier
-	pattern       string
-	knownDir, out string
-	minimize      bool
+	budget       time.Duration
+	first, limit uint64
+	tier         sim.Tier
+	pattern      string
+	out          string
+	minimize     bool
 }
 
 // explore runs seeds of the selected configurations until the budget is spent or the limit is reached.
@@ -85,11 +84,7 @@ func explore(o options) error {
 	if err != nil {
 		return err
 	}
-	known, err := sim.LoadKnownFailures(o.knownDir)
-	if err != nil {
-		return fmt.Errorf("%w; run from the root of the repository, or set -known", err)
-	}
-	e, err := newExploration(known, o.out, o.first, os.Stdout)
+	e, err := newExploration(o.out, o.first, os.Stdout)
 	if err != nil {
 		return err
 	}

@@ -38,14 +38,6 @@ func isRewriteFlagSet() bool {
 
 func runFile(t *testing.T, path string) {
 	t.Helper()
-	for _, v := range RunForViolations(t, path) {
-		t.Errorf("%s: %s", path, v)
-	}
-}
-
-// RunForViolations is like Run for one file, but returns the invariant violations instead of failing the test for them.
-func RunForViolations(t *testing.T, path string) []Violation {
-	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -54,20 +46,22 @@ func RunForViolations(t *testing.T, path string) []Violation {
 	if err != nil {
 		t.Fatalf("%s: %v", path, err)
 	}
+	for _, v := range violations {
+		t.Errorf("%s: %s", path, v)
+	}
 	if got == string(text) {
-		return violations
+		return
 	}
 	if isRewriteFlagSet() {
 		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		return violations
+		return
 	}
 	t.Errorf("%s: %s\nrun the test with -rewrite to record it, and commit it only if you understand every change",
 		path, firstDifference(string(text), got))
 	detailed, _, _ := Play(string(text), Options{Details: true})
 	t.Logf("output with details:\n%s", detailed)
-	return violations
 }
 
 func firstDifference(want, got string) string {
