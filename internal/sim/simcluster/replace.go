@@ -35,11 +35,12 @@ func (n *Node) IsReplaceable() bool {
 		return true
 	}
 
-	// A successor must be eligible: within the limit of the lag, and with synchronous replication a member of the sync key.
+	// A successor must be eligible: within the limit of the lag, and with synchronous replication a member of the sync key
+	// that has a quorum without the leader.
 	lags := func(m *Node) bool {
 		return int64(leader.disk.walTip.lsn-m.disk.walTip.lsn) > c.Config.MaximumLagOnFailover
 	}
-	hasStandbys := leader.pg.acks.Count > 0 && len(c.Sync.Standbys) > 0 &&
+	hasStandbys := leader.pg.acks.Count > 0 && len(c.Sync.Standbys) > c.Sync.Quorum &&
 		!slices.ContainsFunc(c.Sync.Standbys, func(name string) bool { return w.nodeOf(name) == nil })
 	commit := w.oracle.lastDurableCommit
 	hasCommits := func(m *Node) bool { return m != n && (commit == nil || m.disk.walTip.contains(commit)) }
