@@ -260,13 +260,16 @@ func (p *Poller) peerMayRememberLease(a response) bool {
 	return hasStatus && !hasRecord && !a.status.Pgregent.LeaseRevision.IsBlank()
 }
 
-// LatestResponse returns what a member has last responded, however long ago. It is empty if the member has not been polled.
-func (p *Poller) LatestResponse(m cluster.Member) policy.Peer {
+// LatestResponse returns what a member has last responded, however long ago. A member without a REST API counts as
+// polled and unreachable.
+func (p *Poller) LatestResponse(m cluster.Member, now time.Duration) policy.Peer {
 	a, ok := p.responses[m.Name]
 	if !ok {
-		return policy.Peer{}
+		return policy.Peer{Polled: m.APIURL == ""}
 	}
-	return api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.PolicyPeer(m)
+	peer := api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.PolicyPeer(m)
+	peer.Age = now - a.requestedAt
+	return peer
 }
 
 // View returns the policy's view of the other members.
@@ -282,8 +285,8 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
 			connected := one.Connected
-			one = p.LatestResponse(m)
-			one.Age, one.Connected = now-a.requestedAt, connected
+			one = p.LatestResponse(m, now)
+			one.Connected = connected
 			one.Disconnected = one.Reachable && p.hasDisconnectedFromLeader(a)
 			one.Record = p.compareLeaseRecord(a)
 			one.MayHaveCopy = p.peerMayRememberLease(a)

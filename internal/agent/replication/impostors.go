@@ -30,17 +30,24 @@ type senderIdentityCheck struct {
 	pids         []int
 	challengeLSN wal.LSN // the primary's position when this set of senders was first observed
 
-	// confirmDeadline is when the member must have reported WAL beyond challengeLSN. It is 0 until a sender has passed
-	// that position.
-	confirmDeadline time.Duration
+	// passedAt is when a sender was first seen beyond challengeLSN, or 0. The member must then report such WAL in time.
+	passedAt time.Duration
 
 	verified          bool
 	suspectedImpostor bool
 }
 
-// observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0. It
-// returns true if WAL should be written, so that an idle cluster completes the check too.
-func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current, confirmed wal.LSN,
+// memberReport is what a member says about its own stream from the leader.
+type memberReport struct {
+	streamed wal.LSN // 0 if it does not stream
+
+	// observedAt is when the member took the position in its last response, or failed to respond, on the leader's clock. It is 0
+	// if the member has not been asked.
+	observedAt time.Duration
+}
+
+// observe updates the check. It returns true if WAL should be written, so that an idle cluster completes the check too.
+func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.LSN, report memberReport,
 	now, timeout time.Duration) (needWAL bool) {
 	var pids []int
 	for _, w := range senders {
@@ -62,12 +69,14 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current, con
 		k.verified = false
 		k.suspectedImpostor = true
 	case advancing == 0 || k.verified:
-	case confirmed > k.challengeLSN:
+	case report.streamed > k.challengeLSN:
 		k.verified = true
 		k.suspectedImpostor = false
-	case k.confirmDeadline == 0:
-		k.confirmDeadline = now + timeout
-	case now >= k.confirmDeadline:
+	case k.passedAt == 0:
+		k.passedAt = now
+	case report.observedAt < k.passedAt:
+		// An earlier position is no evidence. If the member's HA loop stays blocked, its key expires and it is no longer eligible.
+	case now >= k.passedAt+timeout:
 		k.suspectedImpostor = true
 	}
 	return false
@@ -94,10 +103,10 @@ func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check := c.senderChecks[name]
-		if check.observe(byName[name], c.server.Current, c.lsnReportedBy(name), c.host.Now(), c.senderVerificationTimeout()) {
+		if check.observe(byName[name], c.server.Current, c.reportOf(name), c.host.Now(), c.senderVerificationTimeout()) {
 			needWAL = true
 		}
-		if !check.verified && check.confirmDeadline != 0 { // The DCS may be applying the member's writes late.
+		if !check.verified && check.passedAt != 0 { // The DCS may be applying the member's writes late.
 			c.peers.PollInBackground(ctx, "", false, 0)
 		}
 		if check.suspectedImpostor {
@@ -122,20 +131,25 @@ func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
 	return "", false
 }
 
-// lsnReportedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
-func (c *Sync) lsnReportedBy(name string) (lsn wal.LSN) {
+// reportOf returns what a member reports in its key and in its last response. A stream through another member does not count.
+func (c *Sync) reportOf(name string) (r memberReport) {
 	m, _ := c.store.Member(name)
 	if cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name; cascading {
-		return 0
+		return r
 	}
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	if m.ReplicationState == cluster.ReplicationStreaming || unreported {
-		lsn = max(m.Location, m.ReceiveLSN)
+		r.streamed = max(m.Location, m.ReceiveLSN)
 	}
-	if p := c.peers.LatestResponse(m); p.Streaming {
-		lsn = max(lsn, p.End.LSN)
+	now := c.host.Now()
+	p := c.peers.LatestResponse(m, now)
+	if p.Polled {
+		r.observedAt = now - p.Age - p.EndAge
 	}
-	return lsn
+	if p.Streaming {
+		r.streamed = max(r.streamed, p.End.LSN)
+	}
+	return r
 }
 
 // isSuspectedImpostor reports whether another server may be acknowledging commits under a member's name.

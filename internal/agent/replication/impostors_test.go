@@ -48,9 +48,24 @@ func TestSenderCheck(t *testing.T) {
 						senders = append(senders, postgres.Walsender{PID: pid, Flushed: flushed})
 					}
 				}
-				check.observe(senders, s.current, s.confirmed, time.Duration(i)*time.Second, 2*time.Second)
+				now := time.Duration(i) * time.Second
+				check.observe(senders, s.current, memberReport{streamed: s.confirmed, observedAt: now}, now, 2*time.Second)
 				require.Equal(t, s.suspect, check.suspectedImpostor, "step %d", i)
 			}
 		})
 	}
+}
+
+// A member whose HA loop waits for the DCS responds with an old position, which is no evidence against its connection.
+func TestSenderCheckAwaitsCurrentPosition(t *testing.T) {
+	var check senderIdentityCheck
+	observe := func(flushed wal.LSN, observedAt, now time.Duration) bool {
+		report := memberReport{streamed: 10, observedAt: observedAt}
+		check.observe([]postgres.Walsender{{Flushed: flushed}}, flushed, report, now, 2*time.Second)
+		return check.suspectedImpostor
+	}
+	require.False(t, observe(10, time.Second, time.Second))
+	require.False(t, observe(20, time.Second, 2*time.Second))
+	require.False(t, observe(30, time.Second, 9*time.Second))
+	require.True(t, observe(30, 9*time.Second, 10*time.Second))
 }
