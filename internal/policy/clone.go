@@ -21,7 +21,7 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 			// then not let this node follow it. If that lasts, the node is cloned, unless its own WAL is on the
 			// recorded lineage and may therefore be more current than the leader's.
 			b := v.Server.Branch
-			isOffLineage := whyContradictsLineage(metadataWithoutAbortedPromotions(v), b.History, b.End, b.Promotions).Applies()
+			isOffLineage := whyContradictsLineage(v, metadataWithoutAbortedPromotions(v), b.History, b.End, b.Promotions).Applies()
 			if isOffLineage && timeSinceLeaderChangeOrTask(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return decideClone(v, c, name, d.Detail+"; "+name+" is not streaming from the remote cluster", true)
 			}

@@ -160,8 +160,8 @@ func memberPromotedAfterRestoredRecord(v View) string {
 	known := max(v.Server.Branch.End.Timeline, v.Lease.Metadata.Promotion.Timeline, v.Cluster.History.Timeline())
 	for i := range v.Peers {
 		p := &v.Peers[i]
-		epoch := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline)}.Epoch()
-		wasAbandoned := epoch != 0 && epoch <= v.Lease.RecordEpoch
+		last := cluster.Promotion{ID: promotionID(p.Promotions, p.End.Timeline), Timeline: p.End.Timeline}
+		wasAbandoned := last.Epoch() != 0 && last.Epoch() <= v.Lease.RecordEpoch && !v.Lease.hasForgotten(last)
 		if p.End.Timeline > known && !wasAbandoned {
 			return p.Name
 		}

@@ -74,7 +74,7 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 	if meta.StandbyLeader && noMemberMatchesLineage(v, meta) {
 		return noCause
 	}
-	return whyContradictsLineage(meta, h, end, local)
+	return whyContradictsLineage(v, meta, h, end, local)
 }
 
 // noMemberMatchesLineage reports whether all members have responded, including the standby leader that wrote the record, and
@@ -83,13 +83,13 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 func noMemberMatchesLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		isOnLineage := !peerHasNoData(v, p) && !whyContradictsLineage(meta, p.History, p.End, p.Promotions).Applies()
+		isOnLineage := !peerHasNoData(v, p) && !whyContradictsLineage(v, meta, p.History, p.End, p.Promotions).Applies()
 		if !p.Reachable || isOnLineage {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
 	}
-	return writer && whyContradictsLineage(meta, b.History, b.End, b.Promotions).Applies()
+	return writer && whyContradictsLineage(v, meta, b.History, b.End, b.Promotions).Applies()
 }
 
 // isLineageLost reports whether this node has diverged, and no member is left that could continue the cluster's lineage. The
@@ -222,7 +222,7 @@ func otherMemberHasPromotion(v View, promotion cluster.Promotion) bool {
 
 // whyContradictsLineage returns why a server's WAL contradicts the promotions in the lease metadata. The server has the
 // timeline history h and the promotions local, and its WAL ends at end.
-func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
+func whyContradictsLineage(v View, meta cluster.LeaseMetadata, h wal.History, end wal.Position, local []cluster.Promotion) Cause {
 	lineage, confirmed := ancestry.Lineage(meta), wal.Timeline(0)
 	for _, p := range slices.Backward(lineage) {
 		// A replica can know a promotion from WAL that it has not replayed yet. The promotion counts only once the
@@ -264,9 +264,9 @@ func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Po
 		}
 	}
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
-	// superseded by another lineage.
+	// superseded by another lineage, unless the record has forgotten it.
 	for _, m := range local {
-		superseded := len(lineage) > 0 && m.Timeline > lineage[0].Timeline
+		superseded := len(lineage) > 0 && m.Timeline > lineage[0].Timeline && !v.Lease.hasForgotten(m)
 		if meta.StandbyLeader { // The remote cluster announces nothing here.
 			superseded = slices.Contains(meta.Discarded, m.ID)
 		}
@@ -278,6 +278,15 @@ func whyContradictsLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Po
 		}
 	}
 	return noCause
+}
+
+// hasForgotten reports whether the lease record was written back from a copy that is older than promotion p.
+//
+// Safety: an announcement reserves its timeline ID for good, so a record that has known p, and has abandoned it, shows at least
+// that ID. A record that a holder has written since the loss has forgotten nothing, because that holder continued its lineage.
+func (l Lease) hasForgotten(p cluster.Promotion) bool {
+	isUnreserved := p.Timeline > max(l.Metadata.HighestTimeline, l.Metadata.Promotion.Timeline)
+	return l.Restored && isUnreserved && p.Epoch() >= l.RecordEpoch
 }
 
 // promotionID returns the ID of the promotion that created a timeline, or "" if it is unknown.

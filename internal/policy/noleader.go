@@ -59,6 +59,7 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	endUnverified := v.Server.EndFromTail && !releasedAfterCrash
 	endUnknown := v.Server.Branch.End.LSN == 0 || endUnverified
 	isStopped := v.Server.isStoppedWithData()
+	extendsLineage := v.Lease.Metadata.Promotion.ID != "" && slices.ContainsFunc(v.Server.Branch.Promotions, v.Lease.hasForgotten)
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "no leader; stopping a PostgreSQL server that was started outside pgregent"
@@ -72,6 +73,10 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 	case isStopped && walEndsBeyondKnownHistory(v) && whyDiverged(v).Applies():
 		// The WAL may only seem to have diverged. Without the full history, this node would stay ineligible.
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
+		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
+	case isStopped && extendsLineage:
+		// Only a running standby announces its lineage with the acquisition. Afterwards, its last timeline would look foreign.
+		d.Detail = "no leader, and the lease record lacks this node's latest timeline; starting PostgreSQL read-only"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	case isStopped && isLineageLost(v):
 		d.Detail = "no leader, and all members have diverged; starting PostgreSQL read-only so that a failover can be forced"
