@@ -24,9 +24,11 @@ import (
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Duration) error {
 	defer n.postgres.Lock()()
 	settings := n.readSettingsInLoop(ctx, postgres.RolePrimary, true)
-	// Safety: without the DCS, this node cannot tell whether its last write of the sync key was applied. The value of
-	// synchronous_standby_names with which the server crashed is safe in both cases, and one derived from the old key is not.
-	keepsStandbyNames := n.store.ReadErr != nil && n.server.CrashView(n.host.Now()).Redo != 0
+	// Safety: a write of the sync key with an unknown outcome may take effect at any time. The value of synchronous_standby_names
+	// with which the server has stopped is safe in both cases, and one derived from the old key is not. Without the DCS, the
+	// same holds for a write by an earlier agent.
+	recoversOnGrants := n.store.ReadErr != nil && n.server.CrashView(n.host.Now()).Redo != 0
+	keepsStandbyNames := recoversOnGrants || n.syncRep.KeyMayBeOutdated()
 	if (n.store.Sync.Leader != "" || n.config.SynchronousModeStrict) && !keepsStandbyNames {
 		if err := n.syncRep.SetStandbyNamesToVoters(ctx); err != nil {
 			return err

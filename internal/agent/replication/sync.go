@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
@@ -43,7 +44,8 @@ type Sync struct {
 
 	standbysHaveAllData bool // see SetStandbysHaveAllData
 	replicaStandbyNames replicaStandbyNames
-	switchoverFrom      string // the leader before a switchover; empty once a standby has connected
+	switchoverFrom      string      // the leader before a switchover; empty once a standby has connected
+	failedWriteStamp    lease.Stamp // the stamp on which the last failed write of the sync key was conditional
 
 	primaryRunState
 }
@@ -107,7 +109,7 @@ func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
 	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
-	mayHaveSyncStandbys := !noSyncStandbys || c.store.ReadErr != nil // The last write of the key may have an unknown outcome.
+	mayHaveSyncStandbys := !noSyncStandbys || c.store.ReadErr != nil || c.KeyMayBeOutdated()
 	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && mayHaveSyncStandbys)
 	return c.lineage.RejectClients
 }
@@ -189,6 +191,16 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 func (c *Sync) RecordSyncKeyWrite(err error) {
 	c.syncKeyWriteFailed = err != nil
 	c.syncKeyWriteInDoubt = err != nil
+	if record, _, _, _ := c.lease.Record(); err != nil {
+		c.failedWriteStamp = record.Stamp()
+	}
+}
+
+// KeyMayBeOutdated reports whether a write of the sync key with an unknown outcome may have been applied since the last read, or
+// may still be applied. The write is conditional on the lease record, so any other stamp in that record settles it.
+func (c *Sync) KeyMayBeOutdated() bool {
+	record, _, _, _ := c.lease.Record()
+	return c.failedWriteStamp.Epoch != 0 && c.failedWriteStamp == record.Stamp()
 }
 
 // reconcileStep is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
