@@ -332,6 +332,9 @@ func (n *Node) localMember() cluster.Member {
 	}
 	// Upgrade tools stop the agent once the member key shows the pause, so standby.signal must be gone by then.
 	m.Pause = m.Pause && !n.mustRemoveStandbySignal()
+	if m.APIURL == "" {
+		m.LastPromotion, m.SeenDiscarded = n.slots.LineageForMemberKey(n.lineage.LocalBranch())
+	}
 	m.DataMajor = n.manuallyUpgradedMajor()
 	m.Preparing = n.preparer.progressText()
 	m.Recovering = n.tasks.Current != nil && n.tasks.Current.longRecovery && !s.Responding

@@ -252,6 +252,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.Restore = decodeMemberRestore(o["restore"])
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(asLSN(o["ahead_of_epoch"]))
+	m.LastPromotion, m.SeenDiscarded = asString(o["last_promotion"]), asString(o["seen_discarded"])
 	if all, ok := o["problems"].([]any); ok {
 		for _, p := range all {
 			m.Problems = append(m.Problems, asString(p))

@@ -118,6 +118,8 @@ type memberJSON struct {
 	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
 	DiskFailed           bool                     `json:"disk_failed,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
+	LastPromotion        string                   `json:"last_promotion,omitempty"`
+	SeenDiscarded        string                   `json:"seen_discarded,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
 	Recovering           bool                     `json:"recovering,omitempty"`
@@ -164,7 +166,8 @@ func EncodeMember(m Member) []byte {
 		Upgrade:        m.Upgrade,
 		Restore:        m.Restore,
 		Problems:       m.Problems, Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
-		AheadOfEpoch:   m.AheadOfEpoch,
+		AheadOfEpoch:  m.AheadOfEpoch,
+		LastPromotion: m.LastPromotion, SeenDiscarded: m.SeenDiscarded,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,

@@ -87,7 +87,8 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 	metadata, _ := s.lease.Metadata()
 	local := ancestry.PromotionsIn(s.server.History)
 	isForeign := func(p cluster.Promotion) bool { return !ancestry.HasPromotion(local, p.ID) }
-	if len(metadata.Discarded) == 0 && !slices.ContainsFunc(ancestry.Lineage(metadata), isForeign) {
+	isOnLineage := !slices.ContainsFunc(ancestry.Lineage(metadata), isForeign)
+	if len(metadata.Discarded) == 0 && isOnLineage {
 		return
 	}
 	w.Wanted = maps.Clone(w.Wanted)
@@ -102,7 +103,13 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 		if i >= 0 {
 			m := s.store.Members[i]
 			peer = s.peers.Poll(ctx, []cluster.Member{m})[0].PolicyPeer(m)
-			peer.Reachable = peer.Reachable || m.APIURL == "" // Such a member could never get its slot otherwise.
+			if m.APIURL == "" {
+				// A member key can be older than a promotion that the member has followed without its agent. It counts only if it
+				// was written after the last promotion was discarded.
+				isCurrent := isOnLineage && m.SeenDiscarded == metadata.Discarded[len(metadata.Discarded)-1]
+				isCompatible := m.LastPromotion == "" || ancestry.HasPromotion(local, m.LastPromotion)
+				peer.Reachable = isCurrent && isCompatible
+			}
 		}
 		// A replica can have the history file of a timeline of which it has no WAL.
 		isOnForeignTimeline := func(p cluster.Promotion) bool {
@@ -113,6 +120,20 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 			s.retryNeeded = true
 		}
 	}
+}
+
+// LineageForMemberKey returns what a member without a REST API publishes, so that its upstream creates its slot. own is its WAL.
+func (s *Slots) LineageForMemberKey(own ancestry.Branch) (lastPromotion, seenDiscarded string) {
+	metadata, _ := s.lease.Metadata()
+	if isKnown := own.History.Known() || s.server.Data == postgres.DataEmpty; !isKnown || len(metadata.Discarded) == 0 {
+		return "", ""
+	}
+	for _, p := range own.Promotions {
+		if own.End.LSN == 0 || p.Timeline <= own.End.Timeline {
+			lastPromotion = p.ID
+		}
+	}
+	return lastPromotion, metadata.Discarded[len(metadata.Discarded)-1]
 }
 
 // reportWithheldSlots makes the leader report each slot that waits for an operator.

@@ -81,6 +81,7 @@
 //	cluster a b c              three nodes; runs silently until a is the leader and the others stream, and starts the clock
 //	cluster empty a b c        three nodes with empty data directories, programs started, nothing happened yet
 //	cluster a p:patroni        p runs Patroni
+//	cluster a b:no-api         b serves no REST API
 //	cluster a b c embedded     each node has a vote in the DCS, unless it is killed, stopped, frozen or cut off
 //	cluster a b c pki          as after init and join: an agent starts only on its own machine, and only its server streams
 //	cluster a b w:witness embedded

@@ -138,7 +138,12 @@ func (n *Node) runInAgent(f func(ctx context.Context, m *ha.Node)) {
 	}
 }
 
-func (n *Node) apiURL() string { return "http://" + n.host + ":8008/patroni" }
+func (n *Node) apiURL() string {
+	if n.lacksAPI {
+		return ""
+	}
+	return "http://" + n.host + ":8008/patroni"
+}
 
 func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgres" }
 

@@ -41,6 +41,7 @@ type Node struct {
 	guard            *guard               // the current or most recent guard
 	agent            *agent
 	releaser         *agent        // releases the lease of a killed agent
+	lacksAPI         bool          // its agent serves no REST API
 	isPatroni        bool          // Patroni is installed instead of pgregent
 	isRemote         bool          // the node belongs to a remote cluster and has no agent
 	isWitness        bool          // the node only votes in the embedded DCS

@@ -142,9 +142,10 @@ func (s *Scenario) clusterCommand(a *arguments) {
 		default:
 			member, site, _ := strings.Cut(next, "@")
 			name, program, _ := strings.Cut(member, ":")
-			abortUnlessValidUsage(program == "" || program == "patroni" || program == "witness")
+			abortUnlessValidUsage(slices.Contains([]string{"", "patroni", "witness", "no-api"}, program))
 			n := s.w.AddNode(name, name, program == "patroni")
 			n.site, n.isWitness = site, program == "witness"
+			n.lacksAPI = program == "no-api"
 		}
 	}
 	abortUnlessValidUsage(len(s.w.nodes) > 0)
