@@ -27,15 +27,15 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Dura
 	// Safety: a write of the sync key with an unknown outcome may take effect at any time. The value of synchronous_standby_names
 	// with which the server has stopped is safe in both cases, and one derived from the old key is not. Without the DCS, the
 	// same holds for a write by an earlier agent.
-	recoversOnGrants := n.store.ReadErr != nil && n.server.CrashView(n.host.Now()).Redo != 0
-	keepsStandbyNames := recoversOnGrants || n.syncRep.KeyMayBeOutdated()
+	crashedInOutage := n.store.ReadErr != nil && n.server.CrashView(n.host.Now()).Redo != 0
+	keepsStandbyNames := crashedInOutage || n.syncRep.KeyMayBeOutdated()
 	if (n.store.Sync.Leader != "" || n.config.SynchronousModeStrict) && !keepsStandbyNames {
 		if err := n.syncRep.SetStandbyNamesToVoters(ctx); err != nil {
 			return err
 		}
 	}
 	if n.bootstrap.Epoch != epoch || !n.lineage.BootstrapIncomplete { // A cluster that was just created has no WAL to lose.
-		if err := n.rollback.VerifyNoWALLost(ctx); err != nil {
+		if err := n.rollback.VerifyNoWALLost(ctx, crashedInOutage && n.config.FailsafeMode); err != nil {
 			return err
 		}
 	}

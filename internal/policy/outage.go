@@ -47,8 +47,7 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 // Safety: the guard starts a primary only in the open epoch and before the deadline, which grants extend as a renewal does
 // (rules R7, R12). The server must continue its timeline, because a promotion would have to be announced in the lease record.
 func mayRecoverOnGrants(v View, c Config) bool {
-	// The start compares the WAL with that of every standby. If one did not respond, it is asked again, because the usual
-	// remedy is a promotion.
+	// If the start could not confirm the end of the WAL, it is tried again, because the usual remedy is a promotion.
 	if v.LastTask.Ago >= c.Dynamic.LoopWait {
 		v.Server.Rollback.Unconfirmed = false
 	}

@@ -319,7 +319,7 @@ var ErrStartDeclined = errors.New("PostgreSQL was not started on its old timelin
 func (r *RollbackDetector) VerifyCleanShutdown(ctx context.Context) error {
 	control := r.server.ObserveNow(ctx).Control
 	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.knownFlushedPosition) < 0 {
-		return r.VerifyNoWALLost(ctx)
+		return r.VerifyNoWALLost(ctx, false)
 	}
 	return nil
 }
@@ -327,7 +327,13 @@ func (r *RollbackDetector) VerifyCleanShutdown(ctx context.Context) error {
 // VerifyNoWALLost verifies that the stopped primary still has all WAL that it is known to have flushed, and that no
 // standby has more. It runs immediately before the start, because the data directory can be replaced at any time while
 // PostgreSQL is stopped. It returns ErrStartDeclined if the primary must not continue its timeline.
-func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context) error {
+//
+// onGrants reports whether the primary has crashed under this agent during a DCS outage in failsafe mode. A standby that does not
+// respond is then no reason to decline, because the usual remedy, a promotion, cannot be announced.
+//
+// Safety: a primary sends only WAL that it has flushed, so no standby has more unless the disk has lost flushed WAL. Such a loss is
+// still detected if it reaches back before the agent's last observation, or before the position of a standby that responds.
+func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context, onGrants bool) error {
 	standbys := r.queryStandbyPositions(ctx)
 	end, err := r.postgres.WALEnd(ctx)
 	var flushEnd wal.LSN
@@ -342,7 +348,7 @@ func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context) error {
 			r.walEndUnconfirmed = true
 			return fmt.Errorf("%w: %w", ErrStartDeclined, err)
 		}
-		declined := r.compareWithStandbys(end, flushEnd, standbys)
+		declined := r.compareWithStandbys(end, flushEnd, standbys, onGrants)
 		if declined != nil {
 			r.lineage.SetWALEnd(end)
 		}
@@ -351,13 +357,13 @@ func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context) error {
 }
 
 // compareWithStandbys is the verdict of VerifyNoWALLost. The last complete record ends at end, and the WAL at flushEnd.
-func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
+func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition, onGrants bool) error {
 	own := r.lineage.LocalBranch()
 	metadata, _ := r.lease.Metadata()
 	recorded := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
 	var unconfirmed []string
 	for _, s := range standbys {
-		if !s.justReported {
+		if !s.justReported && !onGrants {
 			unconfirmed = append(unconfirmed, s.name)
 		}
 		if s.branch.End.Timeline != end.Timeline || s.branch.End.LSN <= flushEnd {
