@@ -3,6 +3,10 @@
 package local
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -87,13 +91,46 @@ func TestRestoreAcrossSkippedTimelines(t *testing.T) {
 	a.archives()
 	st := a.Observe(ctx)
 	require.EqualValues(t, 4, st.History.Tip)
-	missing, err := a.ArchiveInheritedWAL(ctx, st.Archived, st.History)
-	require.NoError(t, err)
-	require.Empty(t, missing)
 
 	restored := newRig(t, "15", nil)
 	method := postgres.Method{Name: "pgbackrest", Section: repo.section("no_leader", true)}
 	restored.must(restored.Clone(ctx, postgres.Source{SystemID: st.Control.SystemID, Methods: []postgres.Method{method}}, nil))
 	restored.start(postgres.RoleReplica, restored.settings(), postgres.Upstream{})
 	restored.eventually("the restore reaches timeline 4", func() bool { return restored.sql("SELECT count(*) FROM public.t") == "20001" })
+}
+
+// The placeholders reach the archive before any file of the new timeline, without the agent's help. A file that the archive has
+// under such a name is kept, and does not block archiving.
+func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
+	for _, canRestore := range []bool{true, false} {
+		t.Run(fmt.Sprint("restore_command=", canRestore), func(t *testing.T) {
+			const abandoned = "1\t0/1000000\tno recovery target specified\n"
+			ctx, archive := t.Context(), t.TempDir()
+			a := newRig(t, postgrestest.NewestVersion(), nil).primary()
+			a.proc.Stop(syscall.SIGINT)
+			a.must(os.WriteFile(filepath.Join(archive, wal.HistoryFileName(3)), []byte(abandoned), 0o600))
+			settings := a.settings()
+			settings.Parameters["archive_mode"] = "on"
+			command := fmt.Sprintf("cp %%p %[1]s/%%f && echo %%f >>%[1]s/order", archive)
+			if canRestore {
+				settings.Parameters["restore_command"] = "cp " + archive + "/%f %p"
+			} else {
+				command = "test ! -f " + archive + "/%f && " + command
+			}
+			settings.Parameters["archive_command"] = command
+			a.start(postgres.RoleReplica, settings, postgres.Upstream{})
+			a.must(a.Promote(ctx, "test", 5))
+			var order []string
+			a.eventually("the new history file is archived", func() bool {
+				a.Observe(ctx)
+				content, _ := os.ReadFile(filepath.Join(archive, "order"))
+				order = strings.Fields(string(content))
+				return slices.Contains(order, wal.HistoryFileName(5))
+			})
+			require.Equal(t, []string{wal.HistoryFileName(2), wal.HistoryFileName(4), wal.HistoryFileName(5)}, order[:min(3, len(order))])
+			kept, err := os.ReadFile(filepath.Join(archive, wal.HistoryFileName(3)))
+			require.NoError(t, err)
+			require.Equal(t, abandoned, string(kept))
+		})
+	}
 }

@@ -148,5 +148,9 @@ func (s *Server) writeWAL(st postgres.Status, from wal.Position, to wal.LSN, dat
 		conf := s.conf.LastApplied()
 		err = timelines.InstallLeaderHistory(s.dir, file, conf != nil && conf.Parameters["archive_mode"] == "always")
 	}
+	// The sender has probably archived none of these. A duplicate could block archiving unless restore_command can recognize it.
+	for tl := st.Timeline + 1; tl <= file.Timeline && s.conf.ArchiveAccess().RestoreCommand != ""; tl++ {
+		err = cmp.Or(err, timelines.QueueHistoryFile(s.dir, tl))
+	}
 	return extended, err
 }

@@ -36,7 +36,7 @@ type Archiver struct {
 	log      *slog.Logger
 
 	listingInProgress atomic.Bool // archive_status is being read
-	checkingPartial   atomic.Bool // skipRejectedPartial is running
+	checkingRejection atomic.Bool // skipRejectedFile is running
 	survey            foreignTimelineSearch
 	restoreWatch      restoreWatch
 
@@ -116,7 +116,7 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 
 // FirstUnarchivedLSN returns the start of the first segment that awaits archiving, at most that of the segment
 // containing end. end must be queried first: a segment is marked ready before the server reports a position beyond it.
-// If the archiver's next file is a partial segment, it also starts skipRejectedPartial in the background.
+// If the archiver's next file is a partial segment or a history file, it also starts skipRejectedFile in the background.
 func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
 	if !a.listingInProgress.CompareAndSwap(false, true) {
@@ -129,15 +129,17 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 		next := "" // The archiver takes history files first, and the others in the order of their names.
 		for _, e := range entries {
 			file, waits := strings.CutSuffix(e.Name(), readySuffix)
-			if waits && (next == "" || strings.HasSuffix(file, ".history")) {
+			isFirstHistory := strings.HasSuffix(file, ".history") && !strings.HasSuffix(next, ".history")
+			if waits && (next == "" || isFirstHistory) {
 				next = file
 			}
 			if _, start, err := wal.ParseSegmentName(file, size); err == nil && waits {
 				first = min(first, start)
 			}
 		}
-		if strings.HasSuffix(next, ".partial") && a.checkingPartial.CompareAndSwap(false, true) {
-			go a.skipRejectedPartial(context.WithoutCancel(ctx), next)
+		mayBeDuplicate := strings.HasSuffix(next, ".partial") || strings.HasSuffix(next, ".history")
+		if mayBeDuplicate && a.checkingRejection.CompareAndSwap(false, true) {
+			go a.skipRejectedFile(context.WithoutCancel(ctx), next)
 		}
 		failed = err
 		return first
@@ -148,11 +150,12 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 	return first, failed
 }
 
-// skipRejectedPartial marks a partial segment as archived if PostgreSQL has failed to archive it. Two promotions from one segment
+// skipRejectedFile marks a partial segment as archived if PostgreSQL has failed to archive it. Two promotions from one segment
 // create different files with this name, and an archive that rejects the second would never get any later WAL (hazard B12).
 // Skipping is harmless whatever the cause: no recovery reads the file, because the new timeline begins with the same WAL.
-func (a *Archiver) skipRejectedPartial(ctx context.Context, file string) {
-	defer a.checkingPartial.Store(false)
+// It does the same for a history file that needsNoArchiving.
+func (a *Archiver) skipRejectedFile(ctx context.Context, file string) {
+	defer a.checkingRejection.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	conn, err := a.client.ConnectLocal(ctx, nil)
@@ -161,8 +164,12 @@ func (a *Archiver) skipRejectedPartial(ctx context.Context, file string) {
 	}
 	defer pgsql.Close(conn)
 	rejected, err := pgsql.QueryText(ctx, conn, "SELECT coalesce(last_failed_wal, '') FROM pg_stat_archiver")
-	if err == nil && rejected == file && a.setArchiveStatus(file, readySuffix, doneSuffix) == nil {
-		a.log.InfoContext(ctx, "skipped a partial WAL segment that the archive has rejected", "file", file)
+	isRejected := err == nil && rejected == file
+	tl, isHistory := wal.ParseHistoryFileName(file)
+	maySkip := isRejected && (!isHistory || a.needsNoArchiving(ctx, tl))
+	if maySkip && a.setArchiveStatus(file, readySuffix, doneSuffix) == nil {
+		a.log.InfoContext(ctx, "skipped a WAL file that the archive has rejected", "file", file)
+		_ = pgsql.Exec(ctx, conn, "SELECT pg_reload_conf()") // This wakes the archiver, which sleeps for a minute after a failure.
 	}
 }
 

@@ -65,6 +65,30 @@ func (a *Archiver) SkipUsedTimelineNumbers(ctx context.Context, current, minimum
 	return ctx.Err()
 }
 
+// QueueSkippedTimelines asks PostgreSQL to archive the placeholders between the timelines current and minimum. A restore to the latest
+// timeline stops at the first missing history file, so they must precede the WAL of the new timeline.
+//
+// Call it before a promotion, and again after a successful one. With archive_mode = always they are queued only then: a standby
+// would archive them at once, and recovery fails if the newest history file in the archive is a placeholder.
+func (a *Archiver) QueueSkippedTimelines(current, minimum wal.Timeline, isPromoted bool) {
+	_, _, always := a.archiveSettings()
+	for tl := current + 1; tl < minimum; tl++ {
+		if isDue := always == isPromoted; isDue && timelines.IsSkipped(a.dir, tl) {
+			_ = timelines.QueueHistoryFile(a.dir, tl) // ArchiveInheritedWAL makes up for a failure.
+		}
+	}
+}
+
+// needsNoArchiving reports whether the archive can do without a history file that it has rejected. Any file with its name serves
+// the purpose of a placeholder. Without a restore_command, only the rejection suggests that there is one.
+func (a *Archiver) needsNoArchiving(ctx context.Context, tl wal.Timeline) bool {
+	isSkipped := timelines.IsSkipped(a.dir, tl)
+	if a.conf.ArchiveAccess().RestoreCommand == "" {
+		return isSkipped
+	}
+	return a.archiveHasTimeline(ctx, tl) && (isSkipped || !a.isOnForeignTimeline(ctx, wal.HistoryFileName(tl)))
+}
+
 // archiveHasTimeline reports whether restore_command delivers the history file of a timeline.
 func (a *Archiver) archiveHasTimeline(ctx context.Context, tl wal.Timeline) bool {
 	fetched := "pg_wal/pgregent." + rand.Text()

@@ -74,6 +74,8 @@ verify:*)
 	exit 0
 	;;
 archive:*.history)
+	# The placeholder of a skipped timeline only fills a gap, and must not replace the file of an abandoned timeline.
+	[ -z "$(entries "$own")" ] && fetch "$file" "$copy.$$" 2>/dev/null && rm "$copy.$$" 2>/dev/null && exit 0
 	collides && exit 1
 	exec /bin/sh -c "$3"
 	;;

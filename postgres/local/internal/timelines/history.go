@@ -33,6 +33,22 @@ func SkipTimelineNumber(dir *datadir.Dir, tl wal.Timeline) error {
 	return err
 }
 
+// IsSkipped reports whether the history file of a timeline in pg_wal is a placeholder.
+func IsSkipped(dir *datadir.Dir, tl wal.Timeline) bool {
+	content, _ := os.ReadFile(historyPath(dir, tl))
+	return string(content) == wal.SkippedTimelineHistory
+}
+
+// QueueHistoryFile asks PostgreSQL to archive the history file of a timeline. Its archiver takes history files first and in
+// order, so no WAL of a later timeline reaches the archive before this file.
+func QueueHistoryFile(dir *datadir.Dir, tl wal.Timeline) error {
+	return os.WriteFile(readyPath(dir, tl), nil, dir.FileMode())
+}
+
+func readyPath(dir *datadir.Dir, tl wal.Timeline) string {
+	return dir.Join("pg_wal", "archive_status", wal.HistoryFileName(tl)+".ready")
+}
+
 // InstallLeaderHistory writes the history files that lead from the server's timeline to that of leader, and replaces
 // any others with those numbers. With archive set, it asks PostgreSQL to archive them, as a WAL receiver does if
 // archive_mode is always.
@@ -61,7 +77,9 @@ func InstallLeaderHistory(dir *datadir.Dir, leader wal.HistoryFile, archive bool
 		}
 		changed, err := atomicfile.WriteIfChanged(historyPath(dir, tl), []byte(content), dir.FileMode())
 		if needsArchiving := archive && isAncestor; changed && needsArchiving {
-			err = os.WriteFile(dir.Join("pg_wal", "archive_status", wal.HistoryFileName(tl)+".ready"), nil, dir.FileMode())
+			err = QueueHistoryFile(dir, tl)
+		} else if changed && err == nil {
+			err = atomicfile.Remove(readyPath(dir, tl)) // An aborted promotion may have queued a placeholder.
 		}
 		if err != nil {
 			return err
