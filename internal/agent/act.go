@@ -144,7 +144,8 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.CommitRestore:
 		return true, n.commitRestore(ctx, a.Record)
 	case policy.StartRestoreJob:
-		n.restore.StartJob(ctx, a, n.maxFinalCheckpointDuration())
+		metadata, _ := n.lease.Metadata()
+		n.restore.StartJob(ctx, a, n.maxFinalCheckpointDuration(), metadata.HighestTimeline)
 		return false, nil
 	case policy.CancelRestoreJob:
 		n.restore.CancelJob()

@@ -180,14 +180,14 @@ func (p *InPlace) Stage(ctx context.Context, id string, progress func(string)) (
 const forkFile = "restore-fork"
 
 // Fork implements restore.Restorer.
-func (p *InPlace) Fork(ctx context.Context, id string) error {
+func (p *InPlace) Fork(ctx context.Context, id string, used wal.Timeline) error {
 	return p.withRepository(ctx, id, func(repo backup.Repository, s protected.Settings) error {
 		catalog, err := repo.Catalog(ctx)
 		if err != nil {
 			return err
 		}
 		archive := archiveOf(catalog, s.Restore.Recovery.Branch.SystemID)
-		highest := slices.Max(append(archive.Timelines, s.Restore.Timeline, tipOf(s.Restore.Recovery.Branch)))
+		highest := slices.Max(append(archive.Timelines, used, s.Restore.Timeline, tipOf(s.Restore.Recovery.Branch)))
 		for _, segment := range archive.Segments {
 			highest = max(highest, segment.Start.Timeline)
 		}

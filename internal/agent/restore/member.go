@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Restorer does the work of a restore in place that needs the repository, the protected settings or the copy. The calls are
@@ -27,7 +28,7 @@ type Restorer interface {
 	Request() policy.RestoreRequest
 
 	Stage(ctx context.Context, id string, progress func(string)) (backup.Copy, error)
-	Fork(ctx context.Context, id string) error
+	Fork(ctx context.Context, id string, used wal.Timeline) error
 	Join(ctx context.Context, id string) error
 	Flush(ctx context.Context) error
 	Remove(ctx context.Context) error
@@ -145,7 +146,9 @@ func (m *Member) Progress() cluster.MemberRestore {
 const stageTimeout = 48 * time.Hour
 
 // StartJob runs a job in the background. checkpointLimit is the longest final checkpoint that policy.JobFlush accepts.
-func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpointLimit time.Duration) {
+// used is the highest timeline ID in the lease record, which policy.JobFork must exceed. Another member may have created that
+// timeline without archiving it. No other is announced before the commit, because a change of leader abandons the restore.
+func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpointLimit time.Duration, used wal.Timeline) {
 	timeout := policy.PreparationTimeout
 	switch a.Kind {
 	case policy.JobStage, policy.JobRemove:
@@ -162,12 +165,12 @@ func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpo
 	m.host.Go(func() {
 		defer cancel()
 		defer m.lock()()
-		staged, err := m.run(ctx, j, checkpointLimit)
+		staged, err := m.run(ctx, j, checkpointLimit, used)
 		m.inbox.Post(func() { m.endJob(j, staged, err) })
 	})
 }
 
-func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration) (staged backup.Copy, err error) {
+func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration, used wal.Timeline) (staged backup.Copy, err error) {
 	kind, id := j.Kind, j.ID
 	if kind == policy.JobFlush {
 		if err := m.server.CheckpointUntilShort(ctx, checkpointLimit, func(string) {}); err != nil {
@@ -179,7 +182,7 @@ func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration)
 		case policy.JobStage:
 			staged, err = r.Stage(ctx, id, func(step string) { j.step.Store(&step) })
 		case policy.JobFork:
-			err = r.Fork(ctx, id)
+			err = r.Fork(ctx, id, used)
 		case policy.JobJoin:
 			err = r.Join(ctx, id)
 		case policy.JobFlush:

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // restoreRequest stands for the protected settings and the repository in a restore in place.
@@ -159,7 +160,7 @@ func (r restorer) Stage(ctx context.Context, id string, _ func(string)) (backup.
 	return backup.Copy{Position: local.copy.walTip.position()}, nil
 }
 
-func (r restorer) Fork(ctx context.Context, id string) error {
+func (r restorer) Fork(ctx context.Context, id string, used wal.Timeline) error {
 	r.a.checkSchedulerYielded("Restorer.Fork")
 	local, w := &r.n.replacement, r.n.w
 	if err := r.step(ctx, "restore-fork", 300*time.Millisecond); err != nil {
@@ -169,7 +170,7 @@ func (r restorer) Fork(ctx context.Context, id string) error {
 		return errRestorePhase
 	}
 	if local.Phase == backup.ReplacementStaged {
-		fork := local.copy.walTip.fork(r.n.disk.newestTimeline + 1)
+		fork := local.copy.walTip.fork(max(r.n.disk.newestTimeline, used) + 1)
 		switches := fork.branch.history.Switches
 		switches[len(switches)-1].PromotionID = cluster.RestorePromotionID(id)
 		local.markForked(fork, true)

@@ -159,3 +159,17 @@ func TestOverviewReportsRestoreInPlace(t *testing.T) {
 		})
 	}
 }
+
+// The timeline of a restore is above one that another member has announced, although the archive knows nothing of that one.
+func TestRestoreSkipsAnnouncedTimeline(t *testing.T) {
+	r := &restoreRun{t: t, scenario: NewScenario(Options{}, true)}
+	r.do("model seed=1 jitter=5ms writes=500ms drain=50ms agent-grace=1s")
+	r.do("cluster a b c; run 8s; tag c nofailover=true; fail b pre_promote; run 2s; switchover a b; run 60s; settle 120s")
+	w := r.scenario.World()
+	announced := w.oracle.announcements[len(w.oracle.announcements)-1]
+	require.Equal(t, "b", announced.Member())
+	require.Less(t, w.nodes[0].disk.newestTimeline, announced.Timeline)
+	r.do("restore-in-place c back=5 confirm; run 30s")
+	require.True(t, r.finish())
+	require.Greater(t, w.oracle.committedForks[0].branch.tli, announced.Timeline)
+}

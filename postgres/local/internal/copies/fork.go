@@ -214,7 +214,10 @@ func (c *Copier) promote(ctx context.Context, in *instance, to wal.Timeline, pro
 		return fmt.Errorf("the copy is in the state %q on timeline %d, instead of shut down on timeline %d", control.State,
 			control.Checkpoint.Timeline, to)
 	}
-	return in.markFork(control, ".ready")
+	for tl := from + 1; tl < to; tl++ { // A restore to the latest timeline stops at the first missing history file.
+		err = errors.Join(err, timelines.QueueHistoryFile(data, tl))
+	}
+	return errors.Join(err, in.markFork(control, ".ready"))
 }
 
 // forkSegments returns the starts of the segments from the copy's target to a checkpoint.
