@@ -88,11 +88,11 @@ type guard struct {
 	releaseDeathWatch    context.CancelFunc // see reconcileDeathWatchPipe; nil unless the pipe is to be held
 	serverCtx            context.Context    // canceled when the server is gone
 	cancelServerCtx      context.CancelFunc
-	completions          chan func()   // results of background work, run on the main goroutine
-	writingStandbySignal bool          // standby.signal is not written yet
-	manualStartsBlocked  chan struct{} // closed once the latest writeStandbySignalAsync has begun its start block
-	watchingForPromotion bool          // polling for an unauthorized promotion
-	previousPIDFile      os.FileInfo   // postmaster.pid as it was before the postmaster was started
+	completions          chan func()  // results of background work, run on the main goroutine
+	writingStandbySignal bool         // standby.signal is not written yet
+	blockManualStarts    func() error // begins the start block of the latest writeStandbySignalAsync; it waits for the disk
+	watchingForPromotion bool         // polling for an unauthorized promotion
+	previousPIDFile      os.FileInfo  // postmaster.pid as it was before the postmaster was started
 	idleSince            time.Duration
 	releaserPID          atomic.Int64 // the running Options.Release process; 0 if none
 	addressRemoval       addressRemoval

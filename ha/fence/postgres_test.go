@@ -377,6 +377,28 @@ func TestInterruptedStart(t *testing.T) {
 	}
 }
 
+// A promotion is refused for as long as the start block cannot be written, as on a full disk.
+func TestPromotionNeedsStartBlock(t *testing.T) {
+	d := newDatabase(t)
+	d.includeStartBlock()
+	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
+	_, err := g.Start(ctx(t), d.start(false, 0))
+	require.NoError(t, err)
+	d.connect("tcp")
+
+	file := filepath.Join(d.data, startblock.File)
+	require.NoError(t, os.Remove(file))
+	require.NoError(t, os.Mkdir(file, 0o700)) // No file can replace it.
+	require.ErrorContains(t, g.AllowPromote(ctx(t), 1), "block manual starts")
+
+	require.NoError(t, os.Remove(file))
+	require.NoError(t, startblock.Install(d.data, 0o600))
+	require.NoError(t, g.AllowPromote(ctx(t), 1))
+	block, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Contains(t, string(block), startblock.Inherited)
+}
+
 // A directory may have a start block that is not meant for its server: Patroni ignores one, and a clone copies one.
 func TestStaleStartBlockEnds(t *testing.T) {
 	d := newDatabase(t)

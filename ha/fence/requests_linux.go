@@ -126,10 +126,15 @@ func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred boo
 		if err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch)); err != nil {
 			break
 		}
-		go func(blocked <-chan struct{}) { // The promotion removes standby.signal, so it must wait for the start block.
-			<-blocked
-			g.completions <- func() { c.sendReply(reply{ID: r.ID}) }
-		}(g.manualStartsBlocked)
+		// Safety: the promotion removes standby.signal. Without the start block, a power failure would leave a directory that
+		// a manual start makes writable.
+		go func(block func() error) {
+			result := reply{ID: r.ID}
+			if err := block(); err != nil {
+				result.Code, result.Error = errorCode(err), "block manual starts before the promotion: "+err.Error()
+			}
+			g.completions <- func() { c.sendReply(result) }
+		}(g.blockManualStarts)
 		return reply{}, true
 	case opLeave:
 		c.announcedDisconnect = true

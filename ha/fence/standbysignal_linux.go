@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -58,18 +59,26 @@ func pollUntil(ctx context.Context, interval time.Duration, cond func() bool) bo
 func (g *guard) writeStandbySignalAsync() {
 	g.writingStandbySignal = true
 	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dataDir, g.previousPIDFile
-	via, blocked := startblock.Inherited, make(chan struct{})
+	via := startblock.Inherited
 	if g.adoptedPostmaster != nil {
 		via = startblock.WorkingDir(pid)
 	}
-	g.manualStartsBlocked = blocked
-	go func() {
-		if !isReadyAsPrimary(dir, pid, old) {
-			_ = startblock.Begin(dir, via) // A full disk must not prevent a promotion that would otherwise succeed.
+	var files sync.Mutex // keeps a block from beginning after its end
+	block := func() error {
+		files.Lock()
+		defer files.Unlock()
+		if serverCtx.Err() != nil || isReadyAsPrimary(dir, pid, old) {
+			return serverCtx.Err()
 		}
-		close(blocked)
+		return startblock.Begin(dir, via)
+	}
+	g.blockManualStarts = block
+	go func() {
+		_ = block() // A request to allow a promotion repeats the call, and reports its error.
 		pollUntil(serverCtx, primaryUpPollInterval, func() bool { return isReadyAsPrimary(dir, pid, old) })
+		files.Lock()
 		err := writeStandbySignal(dir)
+		files.Unlock()
 		g.completions <- func() {
 			g.writingStandbySignal = false
 			g.rules.StandbySignalDone(pid, err == nil)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -242,7 +243,17 @@ func TestRewindKilled(t *testing.T) {
 			}
 			_ = op.Sleep(ctx, later)
 		})
-		seen[left]++
+		if seen[left]++; left == postgres.DataInterrupted {
+			// Single-user mode makes the same checks as a postmaster, and exits if it passes them.
+			a.must(atomicfile.Remove(a.dir.Join("standby.signal")))
+			out, err := exec.Command(a.programs.Paths()["postgres"], "--single", "-D", a.cfg.DataDir).CombinedOutput()
+			require.Error(t, err)
+			require.Contains(t, string(out), "PG_VERSION", "a manual start must fail")
+			version, err := exec.Command("/bin/sh", "-c", `printf %s "$(cat "$0")"`, a.dir.Join("PG_VERSION")).Output()
+			require.NoError(t, err)
+			require.Equal(t, "15", string(version), "a restore_command may depend on the version")
+			require.Equal(t, 15, a.Observe(t.Context()).Control.CatalogMajor)
+		}
 		restore()
 	}
 	for delay := 20 * time.Millisecond; ; delay += delay / 2 {

@@ -109,7 +109,7 @@ func DataDirMajor(dataDir string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	major, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	major, err := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(string(text), "\x00"))) // An interrupted rewind leaves a zero byte.
 	if err != nil || major < oldestMajor {
 		return 0, fmt.Errorf("%s is %q, expected version %d or later", name, strings.TrimSpace(string(text)), oldestMajor)
 	}

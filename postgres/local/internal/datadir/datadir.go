@@ -4,6 +4,7 @@
 package datadir
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -151,13 +152,27 @@ const (
 	MaxMajor = 19
 )
 
+// SetStartable durably allows or prevents every start of PostgreSQL, in the only file that pg_rewind neither replaces nor removes.
+// PostgreSQL rejects a PG_VERSION that begins with a zero byte. A shell drops that byte, so a restore_command can still use the file.
+func (d *Dir) SetStartable(startable bool) error {
+	version, err := os.ReadFile(d.Join("PG_VERSION"))
+	if err != nil {
+		return err
+	}
+	if version = bytes.TrimLeft(version, "\x00"); !startable {
+		version = append([]byte{0}, version...)
+	}
+	_, err = atomicfile.WriteIfChanged(d.Join("PG_VERSION"), version, d.FileMode())
+	return err
+}
+
 // ReadMajor reads PG_VERSION.
 func ReadMajor(dir string) (int, error) {
 	data, err := fsutil.ReadHead(filepath.Join(dir, "PG_VERSION"), fsutil.SmallFileLimit)
 	if err != nil {
 		return 0, err
 	}
-	major, err := strconv.Atoi(strings.TrimSpace(string(data)))
+	major, err := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(string(data), "\x00"))) // See SetStartable.
 	if err != nil {
 		return 0, fmt.Errorf("%w: PG_VERSION in %s contains no version number: %w", errNotACluster, dir, err)
 	}

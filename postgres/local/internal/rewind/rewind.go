@@ -319,6 +319,20 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 			readProgress(line)
 		}
 	}
+	// Safety: pg_rewind replaces standby.signal and the start block with the source's files, and the source may have neither.
+	// Manual starts therefore fail until standby.signal is durable again, and for good if the rewind is interrupted.
+	finish := func(signalErr error) error {
+		if signalErr != nil {
+			return signalErr
+		}
+		if err := r.dir.SetStartable(true); err != nil {
+			return err
+		}
+		return r.dir.RemoveMarker(datadir.RewindMarker)
+	}
+	if err := r.dir.SetStartable(false); err != nil {
+		return errors.Join(err, finish(nil))
+	}
 	// restore_command expects to run in the data directory.
 	out, err := r.programs.Run(ctx, programs.Invocation{Program: "pg_rewind", Args: args, Dir: r.dir.Path, Env: env,
 		OnStderrLine: onLine, StallTimeout: r.programs.RemoteStallTimeout})
@@ -327,14 +341,14 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 			return err
 		}
 		r.log.InfoContext(ctx, "pg_rewind completed", "source", from.Name)
-		return errors.Join(datadir.WriteStandbySignal(r.dir.Path, datadir.CopiedSignalContent), r.dir.RemoveMarker(datadir.RewindMarker))
+		return finish(datadir.WriteStandbySignal(r.dir.Path, datadir.CopiedSignalContent))
 	}
 	writing = writing || strings.Contains(out.Stderr, "need to copy")
 	if writing {
 		return fmt.Errorf("%w: pg_rewind failed after it began to modify files, so the member must be reinitialized: %w",
 			postgres.ErrRewindImpossible, err)
 	}
-	if err := errors.Join(r.dir.SetStandbySignal(true), r.dir.RemoveMarker(datadir.RewindMarker)); err != nil {
+	if err := finish(r.dir.SetStandbySignal(true)); err != nil {
 		return err
 	}
 	return r.classifyRewindError(ctx, from, err)
