@@ -121,7 +121,7 @@ func (s *Server) removeAbandonedTimelines(ctx context.Context, control datadir.C
 		}
 		leader = upstream.History.Tip
 	}
-	return s.wal.RemoveEmptyTimelines(control, leader)
+	return s.wal.RemoveEmptyTimelines(ctx, control, leader)
 }
 
 // checkPagesNotAheadOfWAL refuses the start of a crashed primary whose data files are newer than its WAL. That includes a

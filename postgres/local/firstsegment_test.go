@@ -4,6 +4,7 @@ package local
 
 import (
 	"os"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -77,5 +78,58 @@ func TestCrashInFirstSegment(t *testing.T) {
 		abandoned.start(postgres.RoleReplica, abandoned.settings(), primary.asUpstream())
 		abandoned.waitRows(primary)
 		abandoned.proc.Kill()
+	}
+}
+
+// A promotion that was stopped between its history file and its first record has added no WAL. Another member can therefore take
+// over, or the old leader can continue, and the stopped member follows either without a rewind.
+func TestPromotionStoppedBeforeFirstRecord(t *testing.T) {
+	const segmentSize = 16 << 20
+	ctx, major := t.Context(), postgrestest.NewestVersion()
+	primary := newRig(t, major, nil).primary()
+	follow := func() *rig { return newRig(t, major, nil).follow(primary) }
+	promoted, successor, stopped := follow(), follow(), []*rig{follow(), follow()}
+	_, err := successor.Configure(ctx, successor.settings(), postgres.RoleReplica, postgres.Upstream{})
+	successor.must(err)
+	successor.must(successor.StopReceiving(ctx))
+	primary.sql("CREATE TABLE public.acknowledged AS SELECT generate_series(1, 1000)")
+	primary.proc.Stop(syscall.SIGINT) // The other standbys receive all WAL.
+	promoted.must(promoted.Promote(ctx, "stopped", 2))
+	fork := promoted.Observe(ctx).History.BranchPoint(2)
+	for _, r := range stopped {
+		r.eventually("the WAL is replayed", func() bool { return r.Observe(ctx).Replayed == fork.LSN })
+		r.proc.Kill()
+		for _, name := range []string{wal.HistoryFileName(2), wal.SegmentName(2, fork.LSN, segmentSize)} {
+			data, err := os.ReadFile(promoted.dir.WALFile(name))
+			require.NoError(t, err)
+			if len(data) == segmentSize {
+				clear(data[fork.LSN%segmentSize:])
+			}
+			require.NoError(t, os.WriteFile(r.dir.WALFile(name), data, 0o600))
+		}
+		end, err := r.WALEnd(ctx)
+		require.NoError(t, err)
+		require.Equal(t, fork, end)
+	}
+
+	sender, from := stopped[0], successor.Observe(ctx).Position()
+	sender.start(postgres.RoleReplica, sender.settings(), postgres.Upstream{})
+	sender.eventually("a restart changes nothing", func() bool { return sender.Observe(ctx).Position() == fork })
+	sender.proc.Kill()
+	data, err := sender.ReadWAL(ctx, from, fork.LSN)
+	require.NoError(t, err)
+	require.NoError(t, successor.AppendWAL(ctx, from, fork.LSN, data))
+	successor.must(successor.Promote(ctx, "successor", 3))
+	primary.start(postgres.RolePrimary, primary.settings(), postgres.Upstream{})
+
+	for i, leader := range []*rig{successor, primary} {
+		leader.sql("INSERT INTO public.acknowledged VALUES (0)")
+		info, err := leader.Identify(ctx, leader.source())
+		require.NoError(t, err)
+		up := leader.asUpstream()
+		up.History = info.HistoryFile
+		stopped[i].start(postgres.RoleReplica, stopped[i].settings(), up)
+		stopped[i].waitRows(leader)
+		require.Equal(t, "1001", stopped[i].sql("SELECT count(*) FROM public.acknowledged"))
 	}
 }

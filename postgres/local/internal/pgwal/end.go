@@ -79,6 +79,12 @@ func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan 
 	if err != nil {
 		return wal.Position{}, err
 	}
+	return w.scanSegments(ctx, c, scan, have)
+}
+
+// scanSegments finds the end of the WAL in the segments that have lists by timeline. It modifies have.
+func (w *Files) scanSegments(ctx context.Context, c datadir.Control, scan endScanFunc,
+	have map[wal.Timeline]map[uint64]bool) (wal.Position, error) {
 	known := max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
 	for _, t := range slices.Backward(slices.Sorted(maps.Keys(have))) {
 		if t < known {
@@ -89,8 +95,18 @@ func (w *Files) scanNewestTimeline(ctx context.Context, c datadir.Control, scan 
 			continue
 		}
 		lsn, err := scan(ctx, c, t, start, have[t])
-		if hasRecords := lsn > start; !hasRecords && t > known && w.endsBeforeSwitch(t, start, c.SegmentSize) {
+		isEmpty := lsn <= start && t > known
+		if isEmpty && w.endsBeforeSwitch(t, start, c.SegmentSize) {
 			continue
+		}
+		// A promotion that is stopped before its first record leaves a timeline that can be neither streamed nor passed on. No
+		// other member could ever catch up with it. Safety: it is ignored only if the earlier files have all of its WAL.
+		if isEmpty && err == nil {
+			delete(have, t)
+			if earlier, err := w.scanSegments(ctx, c, scan, have); err == nil && earlier.LSN == start {
+				return earlier, nil
+			}
+			err = ctx.Err()
 		}
 		return wal.Position{Timeline: t, LSN: lsn}, err
 	}

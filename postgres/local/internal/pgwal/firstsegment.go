@@ -99,8 +99,8 @@ func (w *Files) repairTornPages(to, from string, segment, start, end wal.LSN, ve
 // the newest history file, and does not stream from a server on an earlier timeline. c is the pg_control of the stopped server.
 //
 // Safety: a standby streams a timeline only after it has replayed the parent to the switch point, so a copy that ends before
-// that point contains nothing that the parent's files lack.
-func (w *Files) RemoveEmptyTimelines(c datadir.Control, leader wal.Timeline) error {
+// that point contains nothing that the parent's files lack. Neither does one without records, if the parent's files reach that point.
+func (w *Files) RemoveEmptyTimelines(ctx context.Context, c datadir.Control, leader wal.Timeline) error {
 	keep := max(leader, timelines.LatestInControl(c))
 	for t := timelines.LatestInWALDir(w.dir, keep); t > keep; t-- {
 		have, err := w.dir.ListWALSegments(c.SegmentSize)
@@ -111,7 +111,11 @@ func (w *Files) RemoveEmptyTimelines(c datadir.Control, leader wal.Timeline) err
 		if len(have[t]) > 0 {
 			h, _ := datadir.ReadTimelineHistory(w.dir.Path, t)
 			fork := h.BranchPoint(t).LSN
-			if len(have[t]) > 1 || !w.endsBeforeSwitch(t, fork, c.SegmentSize) {
+			endsAtSwitch := func() bool {
+				end, err := w.FindEndFromControl(ctx, c)
+				return err == nil && end == h.BranchPoint(t)
+			}
+			if isEmpty := len(have[t]) == 1 && (w.endsBeforeSwitch(t, fork, c.SegmentSize) || endsAtSwitch()); !isEmpty {
 				return nil
 			}
 			names = append(names, wal.SegmentName(t, fork, c.SegmentSize))
