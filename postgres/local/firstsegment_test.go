@@ -133,3 +133,46 @@ func TestPromotionStoppedBeforeFirstRecord(t *testing.T) {
 		require.Equal(t, "1001", stopped[i].sql("SELECT count(*) FROM public.acknowledged"))
 	}
 }
+
+// A standby that is still on timeline 1 streams across several promotions in one segment. The last leader has never had a file of
+// timeline 2, and has ended timeline 3 with archiving on.
+func TestStreamingAcrossPromotionsInOneSegment(t *testing.T) {
+	ctx, major := t.Context(), postgrestest.NewestVersion()
+	primary := newRig(t, major, nil).primary()
+	follow := func() *rig { return newRig(t, major, nil).follow(primary) }
+	sender, leader, lagging := follow(), follow(), follow()
+	restart := func(r *rig) {
+		r.proc.Stop(syscall.SIGINT)
+		settings := r.settings()
+		settings.Parameters["archive_mode"], settings.Parameters["archive_command"] = "on", "true"
+		r.start(postgres.RoleReplica, settings, postgres.Upstream{})
+	}
+	primary.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+	for _, r := range []*rig{sender, leader, lagging} {
+		r.waitRows(primary)
+	}
+	lagging.proc.Stop(syscall.SIGINT)
+	restart(leader)
+	primary.sql("INSERT INTO public.t VALUES (2)")
+	sender.waitRows(primary)
+	primary.proc.Kill()
+
+	sender.must(sender.Promote(ctx, "first", 2))
+	sender.proc.Stop(syscall.SIGINT)
+	sender.start(postgres.RoleReplica, sender.settings(), postgres.Upstream{})
+	sender.must(sender.Promote(ctx, "second", 3))
+	sender.proc.Kill()
+	end, err := sender.WALEnd(ctx)
+	require.NoError(t, err)
+	from := wal.Position{Timeline: end.Timeline, LSN: leader.Observe(ctx).Position().LSN}
+	data, err := sender.ReadWAL(ctx, from, end.LSN)
+	require.NoError(t, err)
+	require.NoError(t, leader.AppendWAL(ctx, from, end.LSN, data))
+	leader.must(leader.Promote(ctx, "third", 4))
+	for tl := wal.Timeline(2); tl <= 4; tl++ {
+		require.FileExists(t, leader.dir.WALFile(wal.SegmentName(tl, from.LSN, 16<<20)))
+	}
+
+	lagging.streamsFrom(leader)
+	require.Equal(t, "2", lagging.sql("SELECT count(*) FROM public.t"))
+}

@@ -54,6 +54,9 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 	if err := datadir.CheckComplete(s.cfg.DataDir, c); err != nil {
 		return err
 	}
+	if err := s.wal.KeepFirstSegments(c); err != nil {
+		return err
+	}
 	defer s.archiver.BypassHungRestoreDuringPromotion(ctx)()
 	if err := s.archiver.SkipUsedTimelineNumbers(ctx, timelines.LatestInControl(c), minTimeline); err != nil {
 		return err

@@ -63,6 +63,41 @@ func (w *Files) CompleteFirstSegments(ctx context.Context, c datadir.Control) er
 	return ctx.Err()
 }
 
+// KeepFirstSegments makes sure that the first segment of each timeline has a file under that timeline's name after a promotion.
+// A WAL sender reads the end of the parent timeline from that file, even if a later timeline begins in the same segment. The
+// standby may have got only the later file. PostgreSQL would also rename its last segment to .partial, unless that has an
+// archive status. The archive needs no incomplete segment, and ArchiveInheritedWAL disregards the status.
+func (w *Files) KeepFirstSegments(c datadir.Control) error {
+	h, size := c.TimelineHistory, wal.LSN(c.SegmentSize)
+	if c.ReceivedHistory.Tip > h.Tip {
+		h = c.ReceivedHistory
+	}
+	timeline, end := h.Tip, wal.LSN(0)
+	for _, parent := range slices.Backward(h.Switches) {
+		name, newest := wal.SegmentName(timeline, parent.LSN, c.SegmentSize), Segments{w.dir, h, size}.path(parent.LSN)
+		if !fsutil.Exists(newest) {
+			break
+		}
+		if !fsutil.Exists(w.dir.WALFile(name)) {
+			data, err := fsutil.ReadAt(newest, 0, int(size))
+			if err != nil {
+				return err
+			}
+			clear(data[end%size:])
+			if err := atomicfile.Write(w.dir.WALFile(name), data, w.dir.FileMode()); err != nil {
+				return err
+			}
+		}
+		if status := w.dir.Join("pg_wal", "archive_status", name); !fsutil.Exists(status + ".ready") {
+			if err := os.WriteFile(status+".done", nil, w.dir.FileMode()); err != nil {
+				return err
+			}
+		}
+		timeline, end = parent.Timeline, parent.LSN
+	}
+	return nil
+}
+
 // repairTornPages copies the WAL between start and end if the two files of the segment differ there. A power loss can tear a
 // page of either file, so it copies nothing beyond the result of verify, which is the end of the valid records in from.
 func (w *Files) repairTornPages(to, from string, segment, start, end wal.LSN, verify func() (wal.LSN, error)) error {
