@@ -15,13 +15,28 @@ import (
 
 // TestStalledPromotion loses the leader when only one standby has its last commits, and stalls the promotion of that standby
 // after its timeline switch. The other standby must take over with those commits, and the first must follow it.
+// With archiving, PostgreSQL would rename the segment that the other members need to follow the second promotion.
 func TestStalledPromotion(t *testing.T) {
+	t.Run("NoArchive", func(t *testing.T) { testStalledPromotion(t, "") })
+	t.Run("Archive", func(t *testing.T) { testStalledPromotion(t, t.TempDir()) })
+}
+
+func testStalledPromotion(t *testing.T, archive string) {
+	var parameters []string
+	recovery := ""
+	if archive != "" {
+		// The delay makes it likely that the old leader's last segments reach the successor only through the stalled standby.
+		command := fmt.Sprintf("sleep 1 && cp %%p %s/%%f.tmp && mv %[1]s/%%f.tmp %[1]s/%%f", archive)
+		parameters = []string{`archive_mode: "on"`, "archive_command: " + command}
+		recovery = ", restore_command: 'cp " + archive + "/%f %p'"
+	}
 	// Only the first promotion sleeps, because only it can create the directory.
 	stalled := filepath.Join(t.TempDir(), "stalled")
-	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, SmallWALFiles: true,
+	c := rig.New(t, rig.Options{PGVersion: "18", Nodes: 3, SmallWALFiles: true, Parameters: parameters,
 		BootstrapDCS: "\n    ttl: 30\n    loop_wait: 10\n    retry_timeout: 10\n    synchronous_mode: quorum"})
 	for _, n := range c.Nodes {
-		n.ReplaceInConfig("  pg_hba:", fmt.Sprintf("  recovery_conf: {recovery_end_command: 'if mkdir %s; then sleep 600; fi'}\n  pg_hba:", stalled))
+		n.ReplaceInConfig("  pg_hba:",
+			fmt.Sprintf("  recovery_conf: {recovery_end_command: 'if mkdir %s; then sleep 600; fi'%s}\n  pg_hba:", stalled, recovery))
 	}
 	c.StartAll()
 	old := c.AwaitReady()
@@ -54,4 +69,9 @@ func TestStalledPromotion(t *testing.T) {
 	old.Start()
 	c.AwaitReady()
 	c.AwaitReplayed()
+	if archive != "" { // A restore to the latest timeline needs the history file of the stalled promotion too.
+		for _, name := range []string{"00000002.history", "00000003.history"} {
+			rig.Eventually(t, time.Minute, name+" is archived", func() bool { _, err := os.Stat(filepath.Join(archive, name)); return err == nil })
+		}
+	}
 }
