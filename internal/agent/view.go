@@ -27,6 +27,7 @@ func (n *Node) buildPolicyView() policy.View {
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
 			CanReplaceRewind:      n.config.AllowsBaseBackupForRewind(),
 			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
+			WithoutSlots:          !n.config.Settings.UseSlots,
 			Ineligible:            policy.Cause(n.ineligibleReason()),
 			StepDown:              policy.Cause(n.preferOtherLeaderReason()),
 			Unfenced:              policy.Cause(n.guard.UnfencedReason()),

@@ -30,6 +30,12 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 		d.Detail += "; starting PostgreSQL read-only, without an upstream"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
+	// The upstream may return with a remote cluster's WAL under the same timeline ID, and without slots it cannot keep this replica
+	// out (invariant I10). In failsafe mode, the leader's commits may depend on the reconnection.
+	isUnprotected := v.Self.WithoutSlots && v.Server.UpstreamLost && !c.Dynamic.FailsafeMode
+	if isUnprotected && v.Server.isResponsiveReplica() && v.Server.Upstream != NoUpstream && !c.Dynamic.Pause {
+		d.Actions = []Action{Follow{}}
+	}
 	// Other members may still reach the DCS. Their failover would be blocked if it needs this synchronous standby to
 	// disconnect from the old leader too.
 	holderMayBeGone := v.Lease.mayAcquire() && v.Failsafe.GrantedTo == ""

@@ -66,6 +66,7 @@ type Self struct {
 	CanCloneWithoutLeader bool // a replica creation method works without a leader (no_leader)
 	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
 	CanReplaceRewind      bool // the settings allow a base backup in place of pg_rewind
+	WithoutSlots          bool // use_slots is off
 	// Ineligible is why this node must never be the leader, such as an unsupported safety setting.
 	Ineligible Cause
 	// DiskFailed reports that the state or data directory completes no writes. Ineligible and StepDown then apply too.
