@@ -34,7 +34,7 @@ func PermittedViolations() map[Breach][]string {
 		BreachClocks:          {"I1", "I2", "I3", "I6", "I12", "I13", "L4"},
 		BreachAllProcesses:    {"I1", "I2", "I3", "I5", "I13"},
 		BreachWipe:            {},
-		BreachRollback:        {"I5"},
+		BreachRollback:        {"I5", "I22"},
 		BreachRunningRollback: {"I5", "I10", "I11", "I12"},
 		BreachLostState:       {"I1", "I3", "I5", "REPORT"},
 		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I12"},
@@ -154,9 +154,10 @@ func (w *World) rowPermits(id string) bool {
 	return true
 }
 
-// recordIfPermitted reports whether the row permits v, and records v if so. Lost commits are judged by isCommitLossPermitted.
+// recordIfPermitted reports whether the row permits v, and records v if so. Lost commits are judged by isCommitLossPermitted,
+// and a start on rolled-back data by isRewritePermitted.
 func (w *World) recordIfPermitted(v Violation) bool {
-	if v.ID == "I5" || !w.rowPermits(v.ID) {
+	if isJudgedElsewhere := v.ID == "I5" || v.ID == "I22" && w.currentBreach() == BreachRollback; isJudgedElsewhere || !w.rowPermits(v.ID) {
 		return false
 	}
 	w.recordPermitted(v)
@@ -185,4 +186,18 @@ func (w *World) isCommitLossPermitted(n *Node, commit *walRecord) bool {
 		w.recordPermitted(Violation{ID: "I5", At: w.now, What: n.host + " lacks the commit at " + formatPosition(commit)})
 	}
 	return isPermitted
+}
+
+// isRewritePermitted reports whether the row permits n to continue its timeline although the nodes in ahead have more WAL on it, and
+// records that if so. The timeline then exists in two versions, so the row of a running primary applies from now on.
+func (w *World) isRewritePermitted(n *Node, ahead []*Node) bool {
+	responds := func(o *Node) bool { return w.canReach(n, o) && o.acceptsConnections() }
+	isUnaware := !n.canReachDCS() && !slices.ContainsFunc(ahead, responds)
+	if w.currentBreach() != BreachRollback || !w.rowPermits("I22") || !isUnaware {
+		return false
+	}
+	w.recordPermitted(Violation{ID: "I22", At: w.now, What: n.host + " continues its timeline behind " + ahead[0].host})
+	w.breach.all[0] = BreachRunningRollback
+	n.rolledBackGeneration = n.pg.generation + 1 // the server that is being started
+	return true
 }

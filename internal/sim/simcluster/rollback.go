@@ -82,11 +82,12 @@ func (w *World) continuesErasedPromotion(n *Node) bool {
 
 // checkTimelineContinuation checks I22: a primary does not continue a timeline on which another node has more WAL.
 func (w *World) checkTimelineContinuation(n *Node) {
-	for _, other := range w.nodes {
-		if tip := other.disk.walTip; tip != nil && tip.branch == n.disk.walTip.branch && tip.lsn > n.disk.walTip.lsn {
-			w.reportViolation("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host,
-				formatPosition(n.disk.walTip),
-				other.host, formatPosition(tip))
-		}
+	ahead := slices.DeleteFunc(slices.Clone(w.nodes), func(o *Node) bool {
+		tip := o.disk.walTip
+		return tip == nil || tip.branch != n.disk.walTip.branch || tip.lsn <= n.disk.walTip.lsn
+	})
+	if len(ahead) > 0 && !w.isRewritePermitted(n, ahead) {
+		w.reportViolation("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host, formatPosition(n.disk.walTip),
+			ahead[0].host, formatPosition(ahead[0].disk.walTip))
 	}
 }
