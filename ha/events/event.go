@@ -86,8 +86,8 @@ type PreviousLeader struct {
 	// commit.
 	LastSeen time.Time `json:"last_seen,omitzero"`
 	By       string    `json:"by,omitempty"`
-	// Version is the version of the lease record that LastSeen refers to, or 0 if LastSeen comes from a commit. If
-	// several members saw the same version, the earliest observation counts.
+	// Version is the version of a Patroni leader's member key that LastSeen refers to, or 0 if the leader itself stated
+	// the time. If several members saw the same version, the earliest observation counts.
 	Version uint64 `json:"version,omitempty"`
 	// AcquiredAt is when the successor acquired the lease, and From is where the successor's own WAL begins.
 	AcquiredAt time.Time    `json:"acquired_at,omitzero"`

@@ -274,7 +274,7 @@ func (h *history) resolveTermEnd(t, next *term) {
 }
 
 // lastActivityAt returns the leader's last sign of activity, or zero if none is recorded. If several members saw the
-// same lease record, the earliest observation counts.
+// same member key, the earliest observation counts.
 func (h *history) lastActivityAt(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
 	for _, e := range h.previousLeaderEvents {

@@ -39,6 +39,9 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.hasReturned {
 		ttl = min(ttl, leaseholder.PausedClientsTTL)
 	}
+	if at, ok := n.eventLog.WritableAt(); ok {
+		n.lease.SetWritableAt(at)
+	}
 	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.updatedLeaseMetadata(a.Announce))
 	if err != nil {
 		return err

@@ -31,6 +31,7 @@ type Lease struct {
 	epochOpen     bool
 	deadline      time.Duration
 	lastRenewedAt time.Duration // start of the last successful renewal
+	writableAt    int64         // see SetWritableAt
 	// ownLeaderKeyVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that
 	// version counts as ours, because a delayed release of an earlier epoch can still delete any other (rule R6).
 	ownLeaderKeyVersion dcs.Version
@@ -97,6 +98,9 @@ func (l *Lease) SetConfiguredTTL(ttl time.Duration) { l.configuredTTL = min(ttl,
 // marked. Such a record does not expire (but see SetPausedRecordExpires), because the holder's agent may be dead and never
 // see the pause end.
 func (l *Lease) SetPaused(on bool) { l.paused = on }
+
+// SetWritableAt sets Record.WritableAt for future renewals.
+func (l *Lease) SetWritableAt(at time.Time) { l.writableAt = at.UnixMilli() }
 
 // SetPausedRecordExpires sets whether a paused record expires like any other. The caller enables it when an operator, who
 // knows that the holder is gone, has named this node.
@@ -197,6 +201,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	old := time.Duration(r.TTL)
 	pauseEnds := r.Paused && !l.paused // see SetPaused
 	r.Paused = l.paused
+	r.WritableAt = l.writableAt
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
 	r.TTL, r.Session = Seconds(ttl), session

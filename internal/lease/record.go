@@ -82,6 +82,8 @@ type Record struct {
 	Unanimous bool   `json:"unanimous,omitempty"`
 	State     string `json:"state"`
 	Proof     string `json:"proof,omitempty"` // set if State is StateReleased
+	// WritableAt is when the holder last saw its server accept writes, in Unix milliseconds, or 0. Only reports use it.
+	WritableAt int64 `json:"writable_at,omitempty"`
 	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.
 	Void     bool            `json:"void,omitempty"`
 	Metadata json.RawMessage `json:"metadata,omitempty"` // lease metadata, opaque to this package

@@ -40,7 +40,7 @@ func (r *recorder) trackLeaderLiveness(m CycleSnapshot) {
 		lastDCSReadAt: m.wallTimeOf(m.Now - m.Store.SinceRead)}
 	at := now.lastDCSReadAt
 	if m.LeaseRecord.Holder == name && m.LeaseRecord.State == lease.StateHeld {
-		now.epoch, now.keyVersion, now.livenessEvidence = m.LeaseRecord.Epoch, m.LeaseRecord.Counter, "the lease record"
+		now.epoch, now.keyVersion, now.livenessEvidence = m.LeaseRecord.Epoch, m.LeaseRecord.Counter, evidenceLeaseRecord
 		at = m.wallTimeOf(m.Now - m.Lease.VersionAge)
 	}
 	if now.epoch == 0 {
@@ -76,8 +76,11 @@ func (r *recorder) trackLeaderLiveness(m CycleSnapshot) {
 	}
 }
 
-// evidenceReplicatedCommit is the evidence recorded when a replicated commit was the leader's last sign of life.
-const evidenceReplicatedCommit = "a commit that was replicated"
+// Sources of the leader's last sign of life.
+const (
+	evidenceLeaseRecord      = "the lease record"
+	evidenceReplicatedCommit = "a commit that was replicated"
+)
 
 // previousLeader returns what is known about the previous leader.
 func (r *recorder) previousLeader(m CycleSnapshot) events.PreviousLeader {
@@ -86,8 +89,15 @@ func (r *recorder) previousLeader(m CycleSnapshot) events.PreviousLeader {
 	if l.Member == "" {
 		l.Member, l.Epoch = m.LeaseRecord.Holder, m.LeaseRecord.Epoch
 	}
-	if l.By != evidenceReplicatedCommit && !l.LastSeen.IsZero() {
+	switch record := m.LeaseRecord; {
+	case l.By == evidenceReplicatedCommit:
+	case l.Epoch == 0 && !l.LastSeen.IsZero():
 		l.Version = r.lastLeader.keyVersion
+	case l.Epoch == record.Epoch && record.WritableAt != 0:
+		// A renewal can reach the DCS long after its sender has failed, so only the time that it contains is evidence.
+		l.LastSeen, l.By = time.UnixMilli(record.WritableAt).In(m.wallTime.Location()), evidenceLeaseRecord
+	default:
+		l.LastSeen = time.Time{}
 	}
 	l.Released = m.LeaseRecord.State == lease.StateReleased && m.LeaseRecord.Holder == l.Member
 	return l

@@ -44,7 +44,7 @@ func classifyTakeover(m CycleSnapshot, last events.PreviousLeader) takeover {
 
 // logLeaderChange logs a failover or a switchover if e records that this node accepts writes in place of another member.
 //
-// The outage is measured from the old leader's last lease renewal or replicated commit, so it is an upper bound.
+// The outage is measured from when the old leader was last known to accept writes, so it is an upper bound.
 // `pgregent explain` narrows it with the old leader's events.
 func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 	if e.Kind != events.BecamePrimary || e.Last == nil || e.Last.Member == "" || e.Last.Member == e.Member {

@@ -124,6 +124,11 @@ func (d *Log) logSaveError(err error) {
 	d.lastWriteFailed = err != nil
 }
 
+// WritableAt returns when the local server was last seen accepting writes. It reports false if the server has stopped since.
+func (d *Log) WritableAt() (time.Time, bool) {
+	return d.host.Date().Add(d.writeTracker.confirmedAt - d.host.Now()), d.writeTracker.acceptsWrites
+}
+
 // LastLeaderContact returns the last sign of life of another member that is the leader, or the zero time if there was
 // none.
 func (d *Log) LastLeaderContact(leader string) time.Time {

@@ -12,9 +12,8 @@ import (
 // writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
 // members' incident reports are checked against it.
 type writeHistory struct {
-	intervals             []writableInterval
-	acks                  []ack
-	writesAfterAgentDeath []ack // DCS writes that were applied after their agent had died
+	intervals []writableInterval
+	acks      []ack
 }
 
 // writableInterval is a period during which a server accepted writes.
@@ -73,12 +72,6 @@ func (p *writeHistory) recordAck(n *Node, r *walRecord) {
 			p.intervals[i].ackCount++
 			return
 		}
-	}
-}
-
-func (p *writeHistory) recordDeadAgentWrite(a *agent) {
-	if a.dead {
-		p.writesAfterAgentDeath = append(p.writesAfterAgentDeath, ack{at: a.w.now, n: a.n})
 	}
 }
 
@@ -150,9 +143,6 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 			l.PresumedEnd && (s.from <= until+reportTolerance || l.ApproximateStart && s.from < until+maxTimeToFirstWrite) &&
 				(s.until == 0 || s.until >= until-reportTolerance)
 	}
-	ended = ended || l.PresumedEnd && slices.ContainsFunc(p.writesAfterAgentDeath, func(a ack) bool {
-		return a.n.name == l.Member && (a.at-until).Abs() < maxTimeToFirstWrite // other members may have seen the write later
-	})
 	if !began {
 		errorf("%s did not start accepting writes at %.3fs", l.Member, from.Seconds())
 	}

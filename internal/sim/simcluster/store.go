@@ -270,7 +270,6 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 	on := s.a.w.newInFlightLeaseStep(s.a, txn)
 	r := s.call(ctx, func() (r dcsReply) {
 		s.a.w.oracle.applyingStep = on
-		s.a.w.writeHistory.recordDeadAgentWrite(s.a)
 		r.result, r.err = s.dcs.commit(s.a.n, txn)
 		if r.err == nil {
 			s.checkSyncKeyWriter(txn)
