@@ -20,6 +20,7 @@ type Log struct {
 
 	recorder
 	fileRing
+	clock           clockHistory
 	previousHeader  fileHeader    // the file header as the previous run left it
 	gapEvent        events.Event  // describes a gap in the log; zero if there is none
 	lastHeartbeatAt time.Duration // when the heartbeat was last written
@@ -83,12 +84,13 @@ func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
 // RecordCycle records the events of an HA cycle.
 func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
 	now := d.host.Now()
-	date := d.host.Date().Add(m.Now - now)
+	d.clock = d.clock.with(now, d.host.Date())
+	date := d.clock.dateOf(m.Now)
 	if !d.startRecorded {
 		d.startRecorded = true
 		d.add(now, d.agentStartEvents(date)...)
 	}
-	m.wallTime = date
+	m.wallTime, m.clock = date, d.clock
 	m.writeTransitions = d.writeTracker.drainTransitions()
 	m.hasObservationGap = d.writeTracker.hasObservationGap
 	m.previousHeartbeatAt = d.previousHeader.LastHeartbeatAt
@@ -126,7 +128,8 @@ func (d *Log) logSaveError(err error) {
 
 // WritableAt returns when the local server was last seen accepting writes. It reports false if the server has stopped since.
 func (d *Log) WritableAt() (time.Time, bool) {
-	return d.host.Date().Add(d.writeTracker.confirmedAt - d.host.Now()), d.writeTracker.acceptsWrites
+	d.clock = d.clock.with(d.host.Now(), d.host.Date())
+	return d.clock.dateOf(d.writeTracker.confirmedAt), d.writeTracker.acceptsWrites
 }
 
 // LastLeaderContact returns the last sign of life of another member that is the leader, or the zero time if there was

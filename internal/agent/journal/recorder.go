@@ -72,13 +72,14 @@ type CycleSnapshot struct {
 
 	// Log.RecordCycle fills in the remaining fields.
 	wallTime            time.Time // the wall-clock time of View.Now
+	clock               clockHistory
 	writeTransitions    []writeTransition
 	hasObservationGap   bool      // the server was unobserved for a while since its last transition
 	previousHeartbeatAt time.Time // last heartbeat of the previous run
 }
 
 func (m CycleSnapshot) wallTimeOf(at time.Duration) time.Time {
-	return m.wallTime.Add(at - m.Now).Round(time.Millisecond)
+	return m.clock.dateOf(at).Round(time.Millisecond)
 }
 
 // wasFenceDue reports whether the guard had to fence the open epoch by the given time. The view can show an open epoch

@@ -14,6 +14,7 @@ import (
 func cycleAt(second int64) CycleSnapshot {
 	m := CycleSnapshot{wallTime: time.Unix(second, 0)}
 	m.Now = time.Duration(second) * time.Second
+	m.clock = m.clock.with(m.Now, m.wallTime)
 	m.Dynamic.LoopWait = 2 * time.Second
 	m.Dynamic.RetryTimeout = 3 * time.Second
 	m.Self.FenceHeadStart = time.Second

@@ -177,13 +177,8 @@ func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *
 		if p.intervals[i].n.isPatroni { // Patroni's timestamps are whole seconds
 			late = time.Second
 		}
-		s := &p.intervals[i]
-		if s.n.name != o.To {
-			continue
-		}
-		// A member whose clock drifts can date the start too early. That must not select an interval from long before.
-		isOnlyMatch := found == nil || withinTolerance(s.from, at) && !withinTolerance(found.from, at)
-		if isOnlyMatch || s.from < at+late && (s.from-at).Abs() < (found.from-at).Abs() {
+		if s := &p.intervals[i]; s.n.name == o.To && (found == nil ||
+			s.from < at+late && (s.from-at).Abs() < (found.from-at).Abs()) {
 			found = s
 		}
 	}
