@@ -158,6 +158,14 @@ func (h *history) assessLoss(last, next term) Loss {
 	if n := h.minUnrecordedLeaders(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatOccurrences(n))}
 	}
+	for e := range h.eventsSince(last.until.earliest().Add(-outageMargin), StandbyCluster, BecamePrimary) {
+		if e.At.After(next.from.at) {
+			break
+		}
+		if e.Kind == StandbyCluster {
+			return Loss{Text: "any commits that the remote cluster lacked, because this cluster was its standby cluster in between"}
+		}
+	}
 	if loss, ok := rollbackLoss(last, next); ok {
 		return loss
 	}

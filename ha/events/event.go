@@ -26,6 +26,7 @@ const (
 	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
 	Restored         = "restored"          // a restore in place to the target in Detail was committed, and began Timeline
 	RestoreAbandoned = "restore-abandoned" // a restore in place was abandoned in its cutover; Detail says why
+	StandbyCluster   = "standby-cluster"   // the cluster is a standby cluster as of At
 	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 

@@ -29,6 +29,7 @@ type recorder struct {
 	pendingTransitions []writeTransition // changes of writability that are not recorded yet
 	commitsWaitedAt    time.Time         // when a new primary's commits were last seen waiting for a standby
 	noLeaderRecorded   bool              // the absence of a leader has been recorded
+	followsRemote      bool              // it has been recorded that the cluster is a standby cluster
 	lastReason         policy.Reason     // reason of the last decision
 	startupEpoch       uint64            // the epoch found in the DCS at startup
 	historyKeyVersion  uint64            // the version of the history key last processed
@@ -117,6 +118,11 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	r.recordCommitsResumed(m)
 	r.recordPromotions(m)
 	r.recordRestoreOutcome(m)
+	followsRemote := m.Dynamic.StandbyCluster && r.WritableEpoch == 0
+	if followsRemote && !r.followsRemote {
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.StandbyCluster})
+	}
+	r.followsRemote = followsRemote
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
 		r.WritableWALEnd = m.Server.Branch.End
 	}
@@ -253,6 +259,9 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		last := r.previousLeader(m)
 		last.AcquiredAt = m.wallTime.Round(time.Millisecond)
 		has := policy.AssessLoss(m.View, m.Config)
+		if m.Lease.Metadata.StandbyLeader { // The WAL of a standby leader need not contain the last primary's commits.
+			has.Complete, has.Synchronous = false, false
+		}
 		last.Complete = has.Complete && last.Member == m.LeaseRecord.Holder && last.Epoch == m.LeaseRecord.Epoch
 		last.Lossless, last.MissingBytes = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
