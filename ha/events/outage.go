@@ -110,7 +110,7 @@ func (h *history) classifyOutage(last, next term) string {
 	switch {
 	case last.member == next.member:
 		return KindRestart
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isPrecise() || previous.Released):
+	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isPrecise() || previous.Complete && !previous.Crashed):
 		return KindSwitchover
 	case e == nil && previous.Complete && !previous.Crashed:
 		return KindSwitchover // The previous leader shut down cleanly and published the end of its WAL.
@@ -168,9 +168,12 @@ func describeUnrecordedLeaders(o Outage) string {
 	return ""
 }
 
-// mayHaveResumedWrites reports whether the last leader may have accepted writes again before the next term without a record
+// mayHaveResumedWrites reports whether either leader may have accepted writes between the two terms without a record
 // of it: its agent hung, its server restarted and exited immediately, or its host failed before the event was written.
 func (h *history) mayHaveResumedWrites(last, next term) bool {
+	if next.startEvent != nil && next.startEvent.Unmonitored {
+		return true
+	}
 	starts := 0
 	if next.member == last.member {
 		starts = -1 // do not count the start that began the next term

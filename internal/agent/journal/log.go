@@ -76,6 +76,9 @@ func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
 	}
 	if h := d.previousHeader; !h.CleanExit && !h.LastHeartbeatAt.IsZero() {
 		e.Last = &events.PreviousLeader{Member: d.memberName, Epoch: h.WritableEpoch, LastSeen: h.LastHeartbeatAt}
+		if h.WritableEpoch != 0 { // The previous run may have written its heartbeat without having observed the server.
+			e.Last.LastSeen = h.LastWritableAt
+		}
 		e.Detail = "the previous agent process exited without recording a shutdown"
 	}
 	return append(all, e)
@@ -95,6 +98,9 @@ func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
 	m.hasObservationGap = d.writeTracker.hasObservationGap
 	m.previousHeartbeatAt = d.previousHeader.LastHeartbeatAt
 	all := d.recorder.eventsForCycle(m)
+	if d.writeTracker.acceptsWrites && d.WritableEpoch != 0 {
+		d.LastWritableAt = m.wallTimeOf(d.writeTracker.confirmedAt)
+	}
 	for _, e := range all {
 		logLeaderChange(d.log, e, d.takeover)
 	}

@@ -46,6 +46,11 @@ type recorderState struct {
 	Divergence *events.Divergence `json:"divergence,omitempty"`
 	// WritableWALEnd is the end of the WAL when this node was last seen accepting writes.
 	WritableWALEnd wal.Position `json:"writable_wal_end,omitzero"`
+	// LastWritableAt is when this node was last seen accepting writes.
+	LastWritableAt time.Time `json:"last_writable_at,omitzero"`
+	// MayHaveBeenWritable reports that the server may have accepted writes since the last BecamePrimary or Follows event,
+	// although no event says so.
+	MayHaveBeenWritable bool `json:"may_have_been_writable,omitempty"`
 	// PatroniLastSeenAt is when a Patroni member was last present.
 	PatroniLastSeenAt time.Time `json:"patroni_last_seen_at,omitzero"`
 	// LastHistoryEntryAt is the time of the newest known entry of the history key.
@@ -172,7 +177,8 @@ func roundedPhases(op *api.Operation) []events.Phase {
 
 // recordWritesStarted records that this node has started to accept writes.
 func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
-	if !m.Lease.Open { // A primary without the lease is fenced immediately.
+	if !m.Lease.Open { // The server is being fenced, but the lease may have been valid when it started.
+		r.MayHaveBeenWritable = true
 		return
 	}
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
@@ -188,7 +194,8 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
-	e.At, e.Unmonitored = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader
+	e.At, e.Unmonitored = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader || r.MayHaveBeenWritable
+	r.MayHaveBeenWritable = false
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		e.Since = m.previousHeartbeatAt
 		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
@@ -245,7 +252,7 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		// Only the previous run of the agent saw the server accept writes.
-		e.Since, e.Reason, e.Detail = m.previousHeartbeatAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
+		e.Since, e.Reason, e.Detail = r.LastWritableAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
 	r.WritableEpoch, r.stopCause = 0, nil
 	r.emit(e)
@@ -340,10 +347,10 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 		r.lastFollowsEvent = e
 		e.At, e.Began = m.wallTimeOf(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
-			e.Unmonitored = m.hasObservationGap
+			e.Unmonitored = m.hasObservationGap || r.MayHaveBeenWritable
 			e.Divergence = cmp.Or(r.Divergence, r.detectExternalDataReplacement(m), &events.Divergence{})
 		}
-		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
+		r.noLeaderRecorded, r.WasLeader, r.MayHaveBeenWritable, r.Divergence = false, false, false, nil
 		r.emit(e)
 	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitMembers, policy.ReasonWaitTarget, policy.ReasonNotEligible,
 		policy.ReasonNotBest, policy.ReasonWaitVotes:

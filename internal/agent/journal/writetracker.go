@@ -35,7 +35,7 @@ const (
 	stopResponseGrace = time.Second
 	// promptStopTime is how soon a server must exit for the stop request to count as the end of writes. A slower one
 	// may have received the request late.
-	promptStopTime = 3 * time.Second
+	promptStopTime = 2 * time.Second
 	// maxObservationGap is the gap between two observations in which a server could start to accept writes and exit
 	// again.
 	maxObservationGap = 5 * time.Second
@@ -45,20 +45,22 @@ const (
 	maxTransitions = 20
 )
 
-// RecordObservation records an observation that started at begun. One without a response proves nothing, because
+// RecordObservation records an observation that lasted from begun until now. One without a response proves nothing, because
 // existing sessions may continue.
-func (s *WriteTracker) RecordObservation(begun time.Duration, seen postgres.Status) {
+func (s *WriteTracker) RecordObservation(begun, now time.Duration, seen postgres.Status) {
 	down := errors.Is(seen.Err, postgres.ErrNotRunning) || errors.Is(seen.Err, postgres.ErrStarting)
 	writes := seen.Responding && seen.Role == postgres.RolePrimary
 	switch {
 	// Ignore an observation that is older than the known state, or that shows neither a response nor a stopped server.
 	case begun < s.confirmedAt || begun == s.confirmedAt && s.stateKnown || !seen.Responding && !down:
+	case !writes && s.acceptsWrites: // The agent may have stalled during the observation, so only its end is an upper bound.
+		s.RecordWritesStopped(now)
 	case !writes:
 		s.RecordWritesStopped(begun)
 	case s.stopRequestedAt != 0 && begun-s.stopRequestedAt < stopResponseGrace:
 	default:
-		s.stopRequestedAt = 0
-		s.addTransition(writeTransition{acceptsWrites: true, latestAt: begun})
+		s.RecordWritesStarted(now)
+		s.confirmedAt = begun
 	}
 }
 
@@ -69,7 +71,7 @@ func (s *WriteTracker) BeginExitWatch(until time.Duration) { s.watchedUntil = un
 
 // EndExitWatch records that polling resumes. It does nothing without a preceding BeginExitWatch.
 func (s *WriteTracker) EndExitWatch(now time.Duration) {
-	if now <= s.watchedUntil && s.stopRequestedAt == 0 {
+	if s.stateKnown && now <= s.watchedUntil && s.stopRequestedAt == 0 {
 		s.confirmedAt = max(s.confirmedAt, now-watchLatency)
 	}
 	s.watchedUntil = 0
@@ -91,8 +93,6 @@ func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
 		// The shutdown takes time, but writes ended with the request.
 		if c.stopWasRequested = true; now-s.stopRequestedAt < promptStopTime {
 			c.latestAt = max(s.stopRequestedAt, s.confirmedAt)
-		} else {
-			s.confirmedAt = max(s.stopRequestedAt, s.confirmedAt)
 		}
 	}
 	s.addTransition(c)

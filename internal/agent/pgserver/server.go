@@ -311,7 +311,7 @@ func (s *Server) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		s.writeTracker.RecordObservation(begun, seen)
+		s.writeTracker.RecordObservation(begun, s.host.Now(), seen)
 		s.rememberPrimaryState(seen)
 		s.crashes.recordObservation(seen)
 		s.receiveRate.recordObservation(begun, seen)
