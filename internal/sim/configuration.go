@@ -61,7 +61,7 @@ func Configurations() []Configuration {
 	mixed := leaderFaults(off)
 	mixed.Patroni = true
 	within := []Configuration{
-		{"default", 680, Options{Init: true}},
+		{"default", 680, reports(Options{Init: true})},
 		{"asynchronous", 40, Options{}},
 		{"quorum", 25, Options{Synchronous: quorum + early}},
 

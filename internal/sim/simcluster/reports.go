@@ -244,7 +244,8 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 		errorf("%s the next primary was not %s", of, o.To)
 		return
 	}
-	if !o.AtMost && !withinTolerance(before.until, from) && !p.twoWritersAt(after.from) {
+	overlaps := after != nil && p.twoWritersAt(after.from)
+	if !o.AtMost && !withinTolerance(before.until, from) && !overlaps {
 		errorf("%s it began at %.3fs", of, before.until.Seconds())
 	}
 	if after == nil {
