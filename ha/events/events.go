@@ -22,8 +22,8 @@ type Leadership struct {
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	From     time.Time    `json:"from"`
 	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
-	// ApproximateStart reports that the start was not observed. From is then when the member acquired the lease or was
-	// first seen as the leader.
+	// ApproximateStart reports that the start was not observed. From is then when the member was first seen as the
+	// primary.
 	ApproximateStart bool `json:"approximate_start,omitempty"`
 	// PresumedEnd reports that the end was not observed. Until is then the member's last sign of activity; it may have
 	// accepted writes slightly longer.

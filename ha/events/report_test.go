@@ -128,3 +128,22 @@ func TestReportWithLateHistoryEntry(t *testing.T) {
 	require.Equal(t, at(20), outages[len(outages)-1].Ended)
 	require.True(t, outages[len(outages)-1].AtMost)
 }
+
+// A leader whose agent was stalled can record its promotion after that of its successor.
+func TestReportWithStartNoticedAfterSuccessor(t *testing.T) {
+	leaders, outages := events.Reconstruct([]events.Event{
+		{At: at(13), Since: at(9), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(14), Since: at(13.5), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
+		{At: at(12), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
+	}, at(200))
+	require.Equal(t, events.Leadership{Member: "b", Epoch: 2, Timeline: 2, From: at(12)}, leaders[0])
+	require.Len(t, outages, 1)
+}
+
+// The acquisition of the lease does not show when a leader without events began to accept writes.
+func TestReportWithPromotionLongAfterAcquisition(t *testing.T) {
+	leaders, _ := events.Reconstruct([]events.Event{
+		{At: at(101), Since: at(10), Began: at(100), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
+	}, at(200))
+	require.Equal(t, []events.Leadership{{Member: "b", Epoch: 2, Timeline: 2, From: at(100), ApproximateStart: true}}, leaders)
+}

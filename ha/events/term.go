@@ -19,12 +19,10 @@ type term struct {
 }
 
 func (t term) toLeadership() Leadership {
-	l := Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
-	if l.ApproximateStart = !t.from.isPrecise(); t.startEvent != nil {
-		l.From = t.from.at
-	}
+	l := Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from.at, Until: t.until.earliest(),
+		ApproximateStart: !t.from.isPrecise()}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
-		l.From = t.from.earliest()
+		l.From = l.Until
 	}
 	l.PresumedEnd = !l.Until.IsZero() && !t.until.isPrecise()
 	return l
@@ -63,17 +61,20 @@ func (h *history) terms() []term {
 				from: uncertainTime{at: e.Since, imprecise: true}})
 		}
 	}
-	for i := range others {
-		t := &others[i]
-		if h.findLogGap(t.member, t.from.at.Add(-maxClockSkew), t.from.at) != nil {
-			t.from.imprecise = true // the other members may have noticed late
-		}
-	}
 	terms = append(terms, others...)
 	slices.SortStableFunc(terms, func(a, b term) int {
 		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.lastEpoch, b.lastEpoch))
 	})
 	terms = slices.DeleteFunc(terms, func(t term) bool { return isRestartOfDeposedLeader(t, terms) })
+	for i := 1; i < len(terms); i++ {
+		// A member can notice its own start after a successor has taken over. The epochs then give the order.
+		t, successor := &terms[i], &terms[i-1]
+		mayHaveBegunFirst := !t.from.lowerBound.IsZero() && t.from.lowerBound.Before(successor.from.at)
+		if mayHaveBegunFirst && t.lastEpoch != 0 && t.lastEpoch < successor.firstEpoch {
+			t.from.at, t.from.imprecise = successor.from.at, true
+			*t, *successor = *successor, *t
+		}
+	}
 	markPatroniTerms(terms)
 	for i := range terms {
 		var next *term
@@ -138,7 +139,7 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 			// The member lost its log and is repeating a known term.
 		case e.Kind == StoppedWrites:
 			t := &terms[i]
-			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isPrecise() && !t.until.lowerBound.After(t.from.at) {
+			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isPrecise() && e.Since.Equal(t.from.at) {
 				t.until.lowerBound = t.from.lowerBound // Neither the start nor the end of the term was observed.
 			}
 			delete(open, e.Member)
@@ -182,9 +183,8 @@ func (h *history) termStart(e *Event, before []term) uncertainTime {
 // `history` key. A Patroni member has no epochs, so its terms are distinguished by timeline.
 func (h *history) inferredTerms(own []term) (terms []term) {
 	for e := range h.eventsOfKind(Promoted) {
-		same := func(t term) bool { // Patroni members may report one promotion under several timeline IDs
-			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.lastEpoch == 0) &&
-				t.from.at.Sub(e.Began).Abs() < maxObservedUncertainty)
+		same := func(t term) bool { // The `history` key does not name the new timeline, so members may guess different IDs.
+			return t.member == e.Other && (t.timeline == e.Timeline || t.from.at.Sub(e.Began).Abs() < maxObservedUncertainty)
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
 			// No member observed the promotion, and the leader may have written the history key late.
@@ -211,10 +211,6 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 			terms[i].from = from
 		}
 		t := &terms[i]
-		if acquiredAt := e.Since; !acquiredAt.IsZero() && acquiredAt.Before(t.from.at) && (t.from.lowerBound.IsZero() ||
-			acquiredAt.Before(t.from.lowerBound)) {
-			t.from.lowerBound = acquiredAt // the leader may have recorded its start late
-		}
 		t.firstEpoch, t.lastEpoch, t.timeline = max(t.firstEpoch, e.Epoch), max(t.lastEpoch, e.Epoch), max(t.timeline, e.Timeline)
 	}
 	return terms
@@ -239,16 +235,16 @@ func continuedTermIndex(e *Event, own, others []term) int {
 	return last
 }
 
-// inferredTermStart returns when the leader that e refers to began to accept writes. That is when it created its
-// timeline, provided it did so in this term.
+// inferredTermStart returns the earliest time at which the leader that e refers to is known to have accepted writes. That is
+// when it announced its timeline, provided it did so in this term. It may have begun long before.
 func (h *history) inferredTermStart(e *Event, own, others []term) uncertainTime {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.lastEpoch < e.Epoch
 	}
 	if !e.Began.IsZero() && !slices.ContainsFunc(own, earlier) && !slices.ContainsFunc(others, earlier) {
-		return uncertainTime{at: e.Began}
+		return uncertainTime{at: e.Began, imprecise: true}
 	}
-	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Since.IsZero()}
+	return uncertainTime{at: e.At, imprecise: true}
 }
 
 // maxClockSkew is the assumed bound on the difference between members' clocks. Terms that overlap by more than this

@@ -31,7 +31,6 @@ type recorder struct {
 	noLeaderRecorded   bool              // the absence of a leader has been recorded
 	followsRemote      bool              // it has been recorded that the cluster is a standby cluster
 	lastReason         policy.Reason     // reason of the last decision
-	startupEpoch       uint64            // the epoch found in the DCS at startup
 	historyKeyVersion  uint64            // the version of the history key last processed
 	lastRestore        cluster.Restore   // the record of a restore in place as last seen
 	decisionCount      int               // decisions recorded since the last steady state
@@ -116,9 +115,6 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 		r.WritableEpoch = m.Lease.Epoch
 		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.ContinuedPrimary, Epoch: r.WritableEpoch,
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
-	}
-	if r.startupEpoch == 0 {
-		r.startupEpoch = m.LeaseRecord.Epoch
 	}
 	r.recordCommitsResumed(m)
 	r.recordPromotions(m)
@@ -329,9 +325,6 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 		e := events.Event{Kind: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
 		if m.LeaseRecord.Holder == e.Other {
 			e.Epoch = m.LeaseRecord.Epoch
-		}
-		if e.Epoch != 0 && e.Epoch != r.startupEpoch { // Otherwise the epoch predates this agent.
-			e.Since = m.wallTimeOf(m.Now - m.Lease.EpochAge)
 		}
 		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
