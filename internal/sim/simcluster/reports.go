@@ -102,7 +102,7 @@ func (w *World) CheckIncidentReports(change func([]events.Leadership, []events.O
 		w.writeHistory.checkLeadership(l, errorf)
 	}
 	for _, o := range all {
-		w.writeHistory.checkOutage(o, errorf)
+		w.writeHistory.checkOutage(o, w.now, errorf)
 	}
 	return wrong, len(all)
 }
@@ -209,8 +209,8 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) 
 }
 
 // checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
-func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any)) {
-	from, until := simTimeOf(o.Began), time.Duration(1<<62)
+func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf func(string, ...any)) {
+	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
 		until = simTimeOf(o.Ended) - time.Duration(o.StandbyWait) // when the next primary began to accept writes
 	}
@@ -223,6 +223,11 @@ func (p *writeHistory) checkOutage(o events.Outage, errorf func(string, ...any))
 	}
 	after := p.intervalAfter(o, until)
 	before := p.intervalBefore(after, o)
+	// A server that has only just begun to accept writes is not the one whose end began an ongoing outage.
+	hasJustBegun := before != nil && before.from > from && withinTolerance(before.from, now)
+	if o.Ended.IsZero() && hasJustBegun {
+		before = p.intervalBefore(before, o)
+	}
 	for o.AtMost && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
 		before = p.intervalBefore(after, o)
