@@ -201,7 +201,7 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 			}
 		}
 		if at := promotedAt(m, events.Event{Other: r.memberName, Timeline: e.Timeline}); at.After(e.Since) {
-			e.At, e.Since = at, time.Time{}
+			e.At = at // The entry may have been written late, so the lower bound remains.
 		}
 	}
 	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisitionEvent, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
