@@ -54,7 +54,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	value := syncStandbyNames{acks: acks, text: names}
 	n.disk.syncStandbyNames = value
 	n.syncNamesBeforeRollback = nil
-	gen := n.pg.generation
+	gen, loopWait := n.pg.generation, n.pg.standbyWait.loopWait // The setting can change before the call takes effect.
 	if err := c.sleepRandom(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err
 	}
@@ -63,7 +63,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	}
 	if n.pg.isPrimary && n.pg.acks.Count > 0 && acks.Count == 0 {
 		n.checkSyncKeyNamesNoOther()
-		n.checkStandbysAreGone()
+		n.checkStandbysAreGone(loopWait)
 	}
 	n.pg.syncStandbyNames = value
 	n.ackReplicatedCommits()
@@ -103,7 +103,7 @@ func (n *Node) checkSyncKeyNamesNoOther() {
 }
 
 // checkStandbysAreGone checks the occasion in I6 for a running primary that begins to commit alone.
-func (n *Node) checkStandbysAreGone() {
+func (n *Node) checkStandbysAreGone(loopWait time.Duration) {
 	if n.isPatroni || n.w.decoder.Decode(n.currentStore().snapshot()).Config.SynchronousMode == "" {
 		return
 	}
@@ -111,7 +111,7 @@ func (n *Node) checkStandbysAreGone() {
 	wait := n.pg.standbyWait
 	if len(wait.established) > 0 {
 		n.w.reportViolation("I6", "%s commits alone although %s streams from it and keeps up", n.host, wait.established[0].host)
-	} else if waited := n.clock() - wait.began; waited < wait.loopWait {
+	} else if waited := n.clock() - wait.began; waited < loopWait {
 		n.w.reportViolation("I6", "%s commits alone after waiting only %v for a standby", n.host, waited)
 	}
 }
