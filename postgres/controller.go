@@ -69,6 +69,7 @@ type Controller interface {
 	//
 	// The new timeline must be minTimeline or a later one. PostgreSQL takes the first number for which it finds no history
 	// file, so write wal.SkippedTimelineHistory to each missing file before minTimeline. Standbys need those files too.
+	// A skipped timeline may have abandoned WAL that is in the archive, so Promote may fail to make the caller check the position again.
 	Promote(ctx context.Context, id string, minTimeline wal.Timeline) error
 
 	// Checkpoint runs CHECKPOINT.

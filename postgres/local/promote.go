@@ -1,9 +1,11 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -31,6 +33,8 @@ const (
 	acceptPollInterval   = 10 * time.Millisecond
 	// acceptGrace is how long WaitAccepting waits for a newly started postmaster to write postmaster.pid.
 	acceptGrace = 5 * time.Second
+	// pollsBeforeHastening spares most calls of replayAndCloseArchive a change of the configuration.
+	pollsBeforeHastening = 50
 )
 
 // Promote implements postgres.Controller. It does nothing on a primary.
@@ -61,6 +65,15 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 	if err := s.archiver.SkipUsedTimelineNumbers(ctx, timelines.LatestInControl(c), minTimeline); err != nil {
 		return err
 	}
+	reopenArchive := func() {}
+	defer func() { reopenArchive() }()
+	// pg_control can be on an earlier timeline than the server, but is cheaper to ask.
+	maySkip := minTimeline > timelines.LatestInControl(c)+1 && s.conf.ArchiveAccess().HidesHistoryFiles()
+	if maySkip && minTimeline > s.Observe(ctx).Timeline+1 {
+		if err := s.replayAndCloseArchive(ctx, &reopenArchive); err != nil {
+			return err
+		}
+	}
 	if err := timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), id); err != nil {
 		return err
 	}
@@ -77,6 +90,7 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err
 	}
+	reopenArchive = func() {} // The request cannot be withdrawn.
 	defer s.startUnblockingReplay(ctx)()
 	for again := time.Now().Add(promoteRetryInterval); !s.dir.IsRunningAsPrimary(); {
 		if pgproc.HasExited(pid) {
@@ -91,6 +105,63 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 		}
 	}
 	return nil
+}
+
+// idleReplaySQL reports whether the startup process has replayed all that it can find, and is waiting for more WAL.
+const idleReplaySQL = `SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'startup'
+	AND coalesce(wait_event, '') NOT IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')`
+
+var errUncheckedWAL = errors.New("restore_command may have delivered WAL after the decision to promote, so it must be made again")
+
+// replayAndCloseArchive replays the archive to its end, closes it, and fails unless the caller can have checked all WAL.
+//
+// Safety: a skipped timeline may have abandoned the end of the current one, which a promotion would replay from the archive
+// (invariant I12). An idle startup process runs no restore_command, so with the archive closed, its position is final. The position
+// at entry proves nothing, because the caller's check precedes it. That check does cover streamed WAL and an earlier call's position.
+func (s *Server) replayAndCloseArchive(ctx context.Context, reopen *func()) error {
+	defer s.startUnblockingReplay(ctx)()
+	conn, err := s.reloadAndConnect(ctx) // The reload makes an idle server ask the archive.
+	if err != nil {
+		return err
+	}
+	defer pgsql.Close(conn)
+	err = pgsql.Exec(ctx, conn, "SELECT pg_wal_replay_resume()") // The promotion would end a pause too.
+	for polls, isClosed := 1, false; ; polls++ {
+		if err := cmp.Or(err, op.Sleep(ctx, unblockPollInterval)); err != nil {
+			return err
+		}
+		if polls == pollsBeforeHastening {
+			defer s.hastenIdleReplay(ctx)()
+		}
+		var isIdle string
+		if isIdle, err = pgsql.QueryText(ctx, conn, idleReplaySQL); isIdle != "t" {
+			continue
+		} else if isClosed {
+			break
+		}
+		*reopen, err = s.archiver.CloseArchive()
+		isClosed = true
+	}
+	st := s.Observe(ctx)
+	end := st.Position()
+	previous := s.lastClosedEnd.Swap(&end)
+	if isChecked := st.Replayed <= st.Received || previous != nil && *previous == end; !isChecked || !st.Responding {
+		return cmp.Or(st.Err, errUncheckedWAL)
+	}
+	return nil
+}
+
+// hastenIdleReplay overrides the settings that can keep the startup process from becoming idle: an apply delay, which a promotion
+// would ignore, and a retry interval that is shorter than a call of restore_command. After a failure, the promotion only stalls.
+func (s *Server) hastenIdleReplay(ctx context.Context) (undo func()) {
+	original := s.conf.LastApplied().Settings()
+	hastened := original
+	hastened.Parameters, hastened.RecoveryConf = map[string]string{}, map[string]string{}
+	maps.Copy(hastened.Parameters, original.Parameters)
+	maps.Copy(hastened.RecoveryConf, original.RecoveryConf)
+	hastened.Parameters["wal_retrieve_retry_interval"], hastened.RecoveryConf["recovery_min_apply_delay"] = "30s", "0"
+	_, _ = s.Configure(ctx, hastened, postgres.RoleReplica, postgres.Upstream{Keep: true})
+	return func() { _, _ = s.Configure(ctx, original, postgres.RoleReplica, postgres.Upstream{Keep: true}) }
 }
 
 // requestPromotion writes the promote file and signals the postmaster. The write may hang, so it checks afterwards that

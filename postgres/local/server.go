@@ -34,6 +34,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
 	"github.com/pgregent/pgregent/postgres/local/internal/verify"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -75,6 +76,7 @@ type Server struct {
 	dataDirObserver      dataDirObserver // reads pg_control and markers concurrently with the status query
 	dataDirCache         atomic.Pointer[cachedDataDirState]
 	appended             atomic.Pointer[appendedWAL]
+	lastClosedEnd        atomic.Pointer[wal.Position] // where replayAndCloseArchive last found the end of the WAL
 	lockout              lockoutTracker
 	sessionWasBlocked    atomic.Bool // the last result of ProbeSession
 	streamFailureTracker streamFailureTracker

@@ -3,17 +3,21 @@
 package local
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -86,7 +90,7 @@ func TestRestoreAcrossSkippedTimelines(t *testing.T) {
 	a, repo := archived(t)
 	a.proc.Stop(syscall.SIGINT)
 	a.start(postgres.RoleReplica, repo.settings(a.settings()), postgres.Upstream{})
-	a.must(a.Promote(ctx, "test", 4))
+	a.promoteWithRetry(4)
 	a.sql("INSERT INTO public.t SELECT 'after', 0")
 	a.archives()
 	st := a.Observe(ctx)
@@ -119,7 +123,7 @@ func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
 			}
 			settings.Parameters["archive_command"] = command
 			a.start(postgres.RoleReplica, settings, postgres.Upstream{})
-			a.must(a.Promote(ctx, "test", 5))
+			a.promoteWithRetry(5)
 			var order []string
 			a.eventually("the new history file is archived", func() bool {
 				a.Observe(ctx)
@@ -133,4 +137,106 @@ func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
 			require.Equal(t, abandoned, string(kept))
 		})
 	}
+}
+
+// promoteWithRetry repeats a promotion once if it asks for a new decision, as the agent does.
+func (r *rig) promoteWithRetry(minTimeline wal.Timeline) {
+	r.t.Helper()
+	err := r.Promote(r.t.Context(), "test", minTimeline)
+	if errors.Is(err, errUncheckedWAL) {
+		err = r.Promote(r.t.Context(), "test", minTimeline)
+	}
+	r.must(err)
+}
+
+// newStandbyBehindArchive returns a disconnected standby that has the table streamed, and a function that creates a table on its
+// former primary and archives it. The standby does not ask the archive again unless it is woken.
+func newStandbyBehindArchive(t *testing.T) (b *rig, archiveTable func(name string)) {
+	major, archive := postgrestest.NewestVersion(), t.TempDir()
+	a := newRig(t, major, nil).primary()
+	b = newRig(t, major, nil).follow(a)
+	a.sql("CREATE TABLE public.streamed ()")
+	b.waitRows(a)
+	s := with(b.settings(), "wal_retrieve_retry_interval", "1h")
+	s.RecoveryConf = map[string]string{"restore_command": "cp " + archive + "/%f %p"}
+	_, err := b.Configure(t.Context(), s, postgres.RoleReplica, postgres.Upstream{})
+	b.must(err)
+	b.must(b.StopReceiving(t.Context()))
+	b.eventually("replay is idle", func() bool { return b.sql(idleReplaySQL) == "t" })
+	return b, func(name string) {
+		a.sql("CREATE TABLE public." + name + " ()")
+		segment := a.sql("SELECT pg_walfile_name(pg_switch_wal())")
+		content, err := os.ReadFile(a.dir.WALFile(segment))
+		a.must(err)
+		a.must(atomicfile.Write(filepath.Join(archive, segment), content, 0o600))
+	}
+}
+
+func (r *rig) hasTable(name string) bool {
+	return r.sql("SELECT to_regclass('public."+name+"') IS NOT NULL") == "t"
+}
+
+// A promotion that skips a timeline continues no WAL that its caller has not seen (invariant I12).
+//
+//make:ci
+func TestPromotionReplaysNoUncheckedWAL(t *testing.T) {
+	t.Run("archived before the promotion", func(t *testing.T) {
+		b, archiveTable := newStandbyBehindArchive(t)
+		archiveTable("first")
+		require.ErrorIs(t, b.Promote(t.Context(), "test", 3), errUncheckedWAL)
+		require.Equal(t, postgres.RoleReplica, b.Observe(t.Context()).Role)
+
+		archiveTable("second")
+		b.eventually("the archive is open again", func() bool { return b.Reload(t.Context()) == nil && b.hasTable("second") })
+		require.ErrorIs(t, b.Promote(t.Context(), "test", 3), errUncheckedWAL, "the WAL may have arrived just before the call")
+
+		checked := b.Observe(t.Context()).Position()
+		b.sql("SELECT pg_wal_replay_pause()")
+		b.must(b.Promote(t.Context(), "test", 3))
+		require.Equal(t, checked, b.Observe(t.Context()).History.BranchPoint(3))
+	})
+	t.Run("archived during the promotion", func(t *testing.T) {
+		b, archiveTable := newStandbyBehindArchive(t)
+		// A busy machine can delay the startup process in the same way.
+		startup, err := strconv.Atoi(b.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'"))
+		b.must(err)
+		b.must(syscall.Kill(startup, syscall.SIGSTOP))
+		defer func() { _ = syscall.Kill(startup, syscall.SIGCONT) }()
+		promoted := make(chan error, 1)
+		go func() { promoted <- b.Promote(t.Context(), "test", 3) }()
+		b.eventually("the promotion is requested", func() bool { return fsutil.Exists(b.dir.Join("promote")) })
+		archiveTable("late")
+		b.must(syscall.Kill(startup, syscall.SIGCONT))
+		b.must(<-promoted)
+		require.False(t, b.hasTable("late"))
+	})
+	t.Run("delayed and never idle", func(t *testing.T) {
+		b, archiveTable := newStandbyBehindArchive(t)
+		s := with(b.conf.LastApplied().Settings(), "wal_retrieve_retry_interval", "1ms", "recovery_min_apply_delay", "1h")
+		_, err := b.Configure(t.Context(), s, postgres.RoleReplica, postgres.Upstream{})
+		b.must(err)
+		archiveTable("first")
+		require.ErrorIs(t, b.Promote(t.Context(), "test", 3), errUncheckedWAL)
+		require.Equal(t, "1h", b.sql("SHOW recovery_min_apply_delay"))
+		b.must(b.Promote(t.Context(), "test", 3))
+		require.True(t, b.hasTable("first"))
+		require.EqualValues(t, 3, b.Observe(t.Context()).Timeline)
+	})
+	t.Run("closed by an agent that has exited", func(t *testing.T) {
+		b, archiveTable := newStandbyBehindArchive(t)
+		s := b.conf.LastApplied().Settings()
+		_, err := b.archiver.CloseArchive()
+		b.must(err)
+		archiveTable("first")
+		_, err = b.Configure(t.Context(), s, postgres.RoleReplica, postgres.Upstream{Host: "127.0.0.1", Port: postgrestest.FreePort(t)})
+		b.must(err)
+		b.eventually("an upstream opens the archive", func() bool { return b.Reload(t.Context()) == nil && b.hasTable("first") })
+
+		_, err = b.archiver.CloseArchive()
+		b.must(err)
+		b.proc.Stop(syscall.SIGINT)
+		archiveTable("second")
+		b.start(postgres.RoleReplica, s, postgres.Upstream{})
+		b.eventually("a restart opens the archive", func() bool { return b.hasTable("second") })
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -91,9 +92,27 @@ func (a *Archiver) bypassUnresponsiveArchive() {
 	}
 }
 
+// CloseArchive keeps the running standby from restoring WAL until it restarts, gets an upstream, or reopen is called. If the archive
+// is closed already, reopen does nothing, because an earlier promotion may still complete.
+func (a *Archiver) CloseArchive() (reopen func(), err error) {
+	changed, marker := false, a.dir.WALFile(timelines.ClosedMarker)
+	postmaster, err := os.ReadFile(a.dir.Join("postmaster.pid"))
+	if err == nil {
+		changed, err = atomicfile.WriteIfChanged(marker, postmaster, 0o600)
+	}
+	return func() {
+		if changed {
+			_ = os.Remove(marker)
+		}
+	}, err
+}
+
 // PreferNewUpstream makes a standby that is about to get another member as its upstream ask that member before the archive.
 // PostgreSQL would first ask the archive for several files, while the commits of a new leader wait for the standby.
 func (a *Archiver) PreferNewUpstream(up postgres.Upstream) {
+	if up.Host != "" && !up.Keep {
+		_ = os.Remove(a.dir.WALFile(timelines.ClosedMarker)) // The agent may have exited before it requested a promotion.
+	}
 	last := a.conf.LastApplied()
 	isNewMember := up.Host != "" && !up.Keep && !up.Remote && last != nil && last.Upstream().Name != up.Name
 	if !isNewMember || !a.conf.ArchiveAccess().HidesHistoryFiles() {

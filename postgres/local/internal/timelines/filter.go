@@ -36,6 +36,8 @@ const (
 	// BypassMarker is the file in pg_wal that holds the Unix time at which those seconds began. Another number of
 	// seconds may follow it.
 	BypassMarker = "pgregent.archive-bypassed"
+	// ClosedMarker is a copy of postmaster.pid in pg_wal. The script restores no WAL for that postmaster.
+	ClosedMarker = "pgregent.archive-closed"
 	// ArchivedCopyFormat is the name in pg_wal of the script's copy of an archived history file, given the timeline.
 	ArchivedCopyFormat = "pgregent.%08X.archived"
 )

@@ -12,6 +12,7 @@ timeline=${file%"${file#????????}"}
 own=pg_wal/$timeline.history
 copy=pg_wal/pgregent.$timeline.archived
 bypassed=pg_wal/pgregent.archive-bypassed
+closed=pg_wal/pgregent.archive-closed
 
 # A standby asks the archive many times in a start or a failover, and does nothing else meanwhile. So after a slow failure, it
 # leaves the archive alone for 10 seconds.
@@ -89,6 +90,8 @@ restore:*.history)
 	$follow_archive || [ -f recovery.signal ] || exit 1
 	;;
 restore:*)
+	# A promotion has closed the archive for this postmaster, which the first three lines identify.
+	! $follow_archive && [ -f $closed ] && [ "$(head -n 3 $closed)" = "$(head -n 3 postmaster.pid 2>&1)" ] && exit 1
 	is_bypassed && exit 1
 	collides && exit 1
 	;;
