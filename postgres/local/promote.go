@@ -77,10 +77,10 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 	if err := timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), id); err != nil {
 		return err
 	}
-	s.archiver.QueueSkippedTimelines(timelines.LatestInControl(c), minTimeline, false)
+	s.archiver.QueueSkippedTimelines(ctx, timelines.LatestInControl(c), minTimeline, false)
 	defer func() {
 		if err == nil {
-			s.archiver.QueueSkippedTimelines(timelines.LatestInControl(c), minTimeline, true)
+			s.archiver.QueueSkippedTimelines(ctx, timelines.LatestInControl(c), minTimeline, true)
 			// Remove the promotion ID from the old history file only after a success. After an error the promotion may
 			// still happen and need it; the next start removes it then.
 			_ = timelines.LabelNextPromotion(s.dir, timelines.LatestInControl(c), "")

@@ -106,31 +106,50 @@ func TestRestoreAcrossSkippedTimelines(t *testing.T) {
 // The placeholders reach the archive before any file of the new timeline, without the agent's help. A file that the archive has
 // under such a name is kept, and does not block archiving.
 func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
-	for _, canRestore := range []bool{true, false} {
-		t.Run(fmt.Sprint("restore_command=", canRestore), func(t *testing.T) {
+	for name, c := range map[string]struct {
+		mode                   string
+		canRestore, isIncluded bool
+	}{
+		"restore_command":                 {mode: "on", canRestore: true},
+		"always":                          {mode: "always", canRestore: true},
+		"always, no restore_command":      {mode: "always"},
+		"no restore_command":              {mode: "on"},
+		"archive_command in another file": {mode: "on", canRestore: true, isIncluded: true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			const abandoned = "1\t0/1000000\tno recovery target specified\n"
 			ctx, archive := t.Context(), t.TempDir()
 			a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 			a.proc.Stop(syscall.SIGINT)
 			a.must(os.WriteFile(filepath.Join(archive, wal.HistoryFileName(3)), []byte(abandoned), 0o600))
 			settings := a.settings()
-			settings.Parameters["archive_mode"] = "on"
+			settings.Parameters["archive_mode"] = c.mode
 			command := fmt.Sprintf("cp %%p %[1]s/%%f && echo %%f >>%[1]s/order", archive)
-			if canRestore {
+			if c.canRestore {
 				settings.Parameters["restore_command"] = "cp " + archive + "/%f %p"
 			} else {
 				command = "test ! -f " + archive + "/%f && " + command
 			}
-			settings.Parameters["archive_command"] = command
+			if c.isIncluded {
+				a.must(os.WriteFile(a.dir.Join("postgresql.base.conf"), []byte("archive_command = '"+command+"'\n"), 0o600))
+			} else {
+				settings.Parameters["archive_command"] = command
+			}
 			a.start(postgres.RoleReplica, settings, postgres.Upstream{})
 			a.promoteWithRetry(5)
+			a.sql("CREATE TABLE public.t ()")
+			segment := a.sql("SELECT pg_walfile_name(pg_switch_wal())")
 			var order []string
-			a.eventually("the new history file is archived", func() bool {
+			a.eventually("the new timeline is archived", func() bool {
 				a.Observe(ctx)
 				content, _ := os.ReadFile(filepath.Join(archive, "order"))
 				order = strings.Fields(string(content))
-				return slices.Contains(order, wal.HistoryFileName(5))
+				return slices.Contains(order, segment)
 			})
+			if c.mode == "always" { // They are queued after the promotion, and precede only the WAL.
+				order = slices.DeleteFunc(order[:slices.Index(order, segment)], func(f string) bool { return !strings.HasSuffix(f, ".history") })
+				slices.Sort(order)
+			}
 			require.Equal(t, []string{wal.HistoryFileName(2), wal.HistoryFileName(4), wal.HistoryFileName(5)}, order[:min(3, len(order))])
 			kept, err := os.ReadFile(filepath.Join(archive, wal.HistoryFileName(3)))
 			require.NoError(t, err)

@@ -70,10 +70,16 @@ func (a *Archiver) SkipUsedTimelineNumbers(ctx context.Context, current, minimum
 //
 // Call it before a promotion, and again after a successful one. With archive_mode = always they are queued only then: a standby
 // would archive them at once, and recovery fails if the newest history file in the archive is a placeholder.
-func (a *Archiver) QueueSkippedTimelines(current, minimum wal.Timeline, isPromoted bool) {
-	_, _, always := a.archiveSettings()
+func (a *Archiver) QueueSkippedTimelines(ctx context.Context, current, minimum wal.Timeline, isPromoted bool) {
+	command, library, always := a.archiveSettings()
+	// A command from an included file and a library do not pass through the filter, and could overwrite an abandoned timeline's file.
+	isUnfiltered := command == "" || library != ""
+	canAsk := a.conf.ArchiveAccess().RestoreCommand != "" && !fsutil.Exists(a.dir.WALFile(timelines.BypassMarker))
+	ctx, cancel := context.WithTimeout(ctx, reserveTimeout)
+	defer cancel()
 	for tl := current + 1; tl < minimum; tl++ {
-		if isDue := always == isPromoted; isDue && timelines.IsSkipped(a.dir, tl) {
+		isDue := always == isPromoted && timelines.IsSkipped(a.dir, tl)
+		if mustAsk := isDue && isUnfiltered && canAsk; isDue && (!mustAsk || !a.archiveHasTimeline(ctx, tl)) {
 			_ = timelines.QueueHistoryFile(a.dir, tl) // ArchiveInheritedWAL makes up for a failure.
 		}
 	}
