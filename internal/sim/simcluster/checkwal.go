@@ -203,8 +203,8 @@ func (w *World) onCloneFinished(n, src *Node) {
 }
 
 // checkNoSpuriousFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and
-// time is left. A primary that rejects connections because its disk is full is not healthy. Nor is one that has not shut
-// down for a handover while its disk has failed. task is what the agent is doing.
+// time is left. A primary that rejects connections because its disk is full is not healthy. Nor is one whose disk has
+// failed, if it accepts no connections or has not shut down for a handover. task is what the agent is doing.
 func (w *World) checkNoSpuriousFence(a *agent, task policy.Task, why string) {
 	n, g := a.n, a.guard
 	if !n.Writable() || g.dead || !g.hasOpenEpoch() {
@@ -227,7 +227,7 @@ func (w *World) checkNoSpuriousFence(a *agent, task policy.Task, why string) {
 	shutdownIsOverdue := task.Kind == policy.TaskDemote && task.For > 10*time.Second
 	switch {
 	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
-	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && shutdownIsOverdue):
+	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && (shutdownIsOverdue || !n.acceptsConnections())):
 	case w.recordExemptionIf(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
 	case w.recordExemptionIf(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
 	case w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
