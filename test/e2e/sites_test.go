@@ -55,10 +55,10 @@ func (s site) awaitStandby(within time.Duration) {
 	s.T.Logf("%s follows the other site after %v", s.Scope, took)
 }
 
-// versions stats each node's PG_VERSION, which a clone replaces but a rewind does not.
+// versions stats the PG_VERSION of each node's template1, which a clone replaces but a rewind does not.
 func (s site) versions() (all []os.FileInfo) {
 	for _, d := range s.Nodes {
-		info, err := os.Stat(filepath.Join(d.DataDir, "PG_VERSION"))
+		info, err := os.Stat(filepath.Join(d.DataDir, "base", "1", "PG_VERSION"))
 		require.NoError(s.T, err)
 		all = append(all, info)
 	}

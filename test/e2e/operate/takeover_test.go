@@ -138,10 +138,10 @@ func pgregentRuns(d *rig.Node) bool {
 	return body["pgregent"] != nil
 }
 
-// versionFile stats PG_VERSION, which is replaced only when the data directory is re-created.
+// versionFile stats the PG_VERSION of template1, which is replaced only when the data directory is re-created.
 func versionFile(t testing.TB, d *rig.Node) os.FileInfo {
 	t.Helper()
-	info, err := os.Stat(filepath.Join(d.DataDir, "PG_VERSION"))
+	info, err := os.Stat(filepath.Join(d.DataDir, "base", "1", "PG_VERSION"))
 	require.NoError(t, err)
 	return info
 }
