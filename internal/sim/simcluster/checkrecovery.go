@@ -43,7 +43,8 @@ func (w *World) reportUnhealthy(after time.Duration) {
 	details := w.lastDecisions()
 	if w.currentBreach() != "" {
 		// The operator accepts the loss, so only a cluster without any data may stay down. It has to be restored from a backup.
-		isLossUnaccepted = isLossUnaccepted && !slices.ContainsFunc(w.Nodes(), (*Node).hasData)
+		// A wipe also destroys a directory that is being rewound from the wiped one.
+		isLossUnaccepted = (isLossUnaccepted || w.currentBreach() == BreachWipe) && !slices.ContainsFunc(w.Nodes(), (*Node).hasData)
 		details += fmt.Sprintf("%sthe operator has run: %q\n", w.describeFindings(), w.breach.remedies)
 	}
 	switch {

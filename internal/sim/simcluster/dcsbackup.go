@@ -9,7 +9,7 @@ import (
 
 // backUpDCS takes a snapshot of the permanent keys.
 func (w *World) backUpDCS() {
-	w.dcsBackup = slices.DeleteFunc(slices.Clone(w.store.items), func(it dcs.Item) bool { return it.Session != "" })
+	w.dcsBackup = slices.DeleteFunc(append([]dcs.Item{}, w.store.items...), func(it dcs.Item) bool { return it.Session != "" })
 }
 
 // restoreDCS replaces all keys and expires all sessions. The keys get the versions that they had in the backup.
