@@ -361,7 +361,7 @@ func recordDataDir(s *side) { s.dataDirID = versionFile(s.T, s.node(pg2)) }
 
 // awaitReclone waits until pg2 has a new data directory and is streaming.
 func awaitReclone(s *side) {
-	file := filepath.Join(s.node(pg2).DataDir, "PG_VERSION")
+	file := filepath.Join(s.node(pg2).DataDir, "base", "1", "PG_VERSION")
 	rig.Eventually(s.T, stateTimeout, s.name+": pg2 has a new data directory", func() bool {
 		info, err := os.Stat(file)
 		return err == nil && !os.SameFile(s.dataDirID, info)
