@@ -132,6 +132,7 @@ func (n *Node) observe(connErr error) postgres.Status {
 	}
 	if n.pg.isPrimary {
 		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
+		n.pg.standbyWait.observedSenderPID = n.pg.lastSenderPID
 		s.SyncNames, s.SyncCommit = n.pg.text, n.disk.syncCommit
 		return s
 	}

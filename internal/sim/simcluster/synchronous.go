@@ -87,6 +87,8 @@ type standbyWait struct {
 	loopWait    time.Duration // the setting in effect on the leader
 	established []*Node       // the standbys that became synchronous, and have streamed and been eligible since
 	began       time.Duration // when the server became writable, or the stream of the last established standby ended
+
+	observedSenderPID int // the newest WAL sender at the agent's last observation; it cannot know of a later one
 }
 
 // checkSyncKeyNamesNoOther checks the order in I6 for a primary that begins to commit alone.
@@ -155,7 +157,7 @@ func (n *Node) establishStandbys(c cluster.Cluster) {
 	wait.established = slices.DeleteFunc(wait.established, func(o *Node) bool { return !isEligible(o) })
 	for _, o := range n.w.nodes {
 		isSynchronous := c.Sync.Leader == n.name && c.Sync.IsVoter(o.name) && n.pg.acks.Members.Has(o.name)
-		isWorking := o.streamsFrom(n) && o.keepsUp()
+		isWorking := o.streamsFrom(n) && o.keepsUp() && o.pg.senderPID <= wait.observedSenderPID
 		if isSynchronous && isWorking && !slices.Contains(wait.established, o) && isEligible(o) {
 			wait.established = append(wait.established, o)
 		}
