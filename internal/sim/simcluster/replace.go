@@ -27,6 +27,9 @@ func (n *Node) IsReplaceable() bool {
 			return false
 		}
 	}
+	if leader.agent.store.unappliedStep != nil { // It may still remove the standbys from the sync key, or begin a pause.
+		return false
+	}
 	isSynchronous := c.Config.SynchronousMode != ""
 	if isSynchronous && c.Sync.Leader != leader.name {
 		return false

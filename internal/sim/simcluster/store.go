@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -168,6 +169,8 @@ func (s *store) expireSession(id string) {
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
+	unappliedStep *inFlightLeaseStep // the last write of the lease record, until it has reached the DCS
+
 	a                   *agent
 	dcs                 *store
 	sessionID           string        // the most recent session
@@ -268,7 +271,11 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	s.a.checkSchedulerYielded("Store.Commit")
 	on := s.a.w.newInFlightLeaseStep(s.a, txn)
+	s.unappliedStep = cmp.Or(on, s.unappliedStep)
 	r := s.call(ctx, func() (r dcsReply) {
+		if s.unappliedStep == on {
+			s.unappliedStep = nil
+		}
 		s.a.w.oracle.applyingStep = on
 		r.result, r.err = s.dcs.commit(s.a.n, txn)
 		if r.err == nil {
