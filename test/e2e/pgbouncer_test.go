@@ -34,7 +34,7 @@ func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 		var holder *rig.Node
 		var l net.Listener
 		for ; ctx.Err() == nil; rig.Sleep(ctx, 5*time.Millisecond) {
-			leader := c.AwaitLeader()
+			leader := c.Leader() // Waiting for one would leave the address on the old leader.
 			if leader == holder {
 				continue
 			}
