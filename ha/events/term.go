@@ -65,7 +65,7 @@ func (h *history) terms() []term {
 	slices.SortStableFunc(terms, func(a, b term) int {
 		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.lastEpoch, b.lastEpoch))
 	})
-	terms = slices.DeleteFunc(terms, func(t term) bool { return isRestartOfDeposedLeader(t, terms) })
+	terms = slices.DeleteFunc(terms, func(t term) bool { return isStartOfDeposedLeader(t, terms) })
 	for i := 1; i < len(terms); i++ {
 		// A member can notice its own start after a successor has taken over. The epochs then give the order.
 		t, successor := &terms[i], &terms[i-1]
@@ -108,16 +108,25 @@ func markPatroniTerms(terms []term) {
 	}
 }
 
-// isRestartOfDeposedLeader reports whether t is only the restart of a server whose agent did not know yet that another
+// isStartOfDeposedLeader reports whether t is only the start of a server whose agent did not know yet that another
 // member had replaced it. Such a server has no standbys, so no commit completed on it.
-func isRestartOfDeposedLeader(t term, all []term) bool {
-	return t.startEvent != nil && t.startEvent.Reason == reasonRestarting && slices.ContainsFunc(all, func(other term) bool {
-		return other.member != t.member && other.firstEpoch > t.lastEpoch && other.from.at.Before(t.from.at) &&
-			slices.ContainsFunc(all, func(before term) bool {
-				return before.hasEpoch(t.member, t.lastEpoch) && before.from.at.Before(other.from.at)
-			})
+func isStartOfDeposedLeader(t term, all []term) bool {
+	if t.startEvent == nil {
+		return false
+	}
+	began := t.from.earliest()
+	if t.startEvent.Reason == reasonRestarting {
+		began = t.from.at
+	}
+	return slices.ContainsFunc(all, func(other term) bool {
+		isSuccessor := other.member != t.member && other.firstEpoch > t.lastEpoch
+		return isSuccessor && other.from.at.Before(began) && began.Sub(other.from.at) < maxDeposedTime
 	})
 }
+
+// maxDeposedTime is longer than the lease of a replaced leader lasts. An earlier epoch after that time belongs to a DCS that has
+// lost its state.
+const maxDeposedTime = 2 * time.Minute
 
 // reasonRestarting is the reason code of a restart in place (policy.ReasonRestarting).
 const reasonRestarting = "restarting"
@@ -264,6 +273,8 @@ func (h *history) resolveTermEnd(t, next *term) {
 		}
 	}
 	if next != nil && t.until.at.After(next.from.at) && t.until.at.Sub(next.from.at) < maxClockSkew {
+		// Either the clocks differ, or the member was replaced while it ran.
+		t.until.imprecise = !t.until.isPrecise() || t.until.at.Sub(next.from.at) > maxClockSkew/4
 		t.until.at = next.from.at
 	}
 	t.until.raiseLowerBound(h.lastActivityAt(*t))
