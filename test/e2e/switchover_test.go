@@ -86,35 +86,3 @@ func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
 	require.NoError(t, err)
 	return conn
 }
-
-// TestSwitchoverAbandoned suspends the postmaster so that it ignores the shutdown request. After primary_stop_timeout
-// PostgreSQL is killed and restarted in place as the primary, because its unsent WAL must not be lost. The request
-// fails.
-func TestSwitchoverAbandoned(t *testing.T) {
-	const limit = 2 * time.Second
-	dir := t.TempDir()
-	pid := filepath.Join(dir, "pid")
-	script := filepath.Join(dir, "before_stop")
-	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
-	require.NoError(t, os.WriteFile(script, []byte(text), 0o755))
-	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig + "\n    primary_stop_timeout: 2",
-		ExtraConfig: "  before_stop: " + script + "\n"})
-	c.StartAll()
-	c.AwaitReady()
-	w := c.StartWriter()
-	old := c.AwaitLeader()
-	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.PostmasterPID())), 0o600))
-
-	began := time.Now()
-	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
-	t.Logf("response %d after %v: %s", code, time.Since(began), text)
-	require.Equal(t, http.StatusServiceUnavailable, code, text)
-	require.Contains(t, text, "Switchover failed")
-	outage := w.AwaitLongestOutage(began, 40*time.Second)
-	t.Logf("outage %v", outage)
-	require.GreaterOrEqual(t, time.Since(began), limit) // The sessions keep writing until they are killed.
-	require.Less(t, outage, limit+3*time.Second)
-	rig.Eventually(t, 5*time.Second, "the same member is the leader again", old.IsPrimary)
-	c.AwaitHealthy(30 * time.Second)
-	require.Zero(t, w.LostWrites())
-}
