@@ -356,12 +356,13 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 		isDown := s.Status.State == cluster.StateStopped || s.Status.State == cluster.StateCrashed
 		return s.isRunning() || electionBlocked && isDown
 	}
-	try := func(text string, lost []string, change func(*simulation)) {
+	try := func(text string, lost []string, change func(*simulation)) (helps bool) {
 		other := newSimulationWithDCSFailures(snap, statuses, lost)
 		change(other)
 		if next, _ := other.run(); next != nil && canServe(next) {
-			all = append(all, text)
+			all, helps = append(all, text), true
 		}
+		return helps
 	}
 	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.dcsFailureReason != "" }) {
 		if next, _ := newSimulation(snap, withoutDCSFailures(statuses), w.failedMembers).run(); next != nil && next.isRunning() {
@@ -404,26 +405,24 @@ func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winn
 			s.lease.SetFailsafe(false, 0)
 		}
 	}
-	if w.policyConfig.Dynamic.FailsafeMode {
-		try(turnFailsafeOff, w.failedMembers, withoutFailsafe)
-	}
+	mayLackVotes := w.policyConfig.Dynamic.FailsafeMode && !try(turnFailsafeOff, w.failedMembers, withoutFailsafe)
 	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
 	mostWALFirst := slices.Clone(w.survivors)
 	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })
-	tryForcing := func(firstStep string, prepare func(*simulation)) {
-		for _, s := range mostWALFirst {
-			try(firstStep+"force a failover to "+s.Member+", which discards any WAL that it has not received "+
+	for _, s := range mostWALFirst {
+		tryForcing := func(firstStep string, prepare func(*simulation)) bool {
+			return try(firstStep+"force a failover to "+s.Member+", which discards any WAL that it has not received "+
 				"(pgregent failover --candidate "+s.Member+" --force)", w.failedMembers, func(o *simulation) {
 				prepare(o)
 				o.failoverRequest = cluster.Failover{Candidate: s.Member}
 			})
 		}
-	}
-	tryForcing("", func(*simulation) {})
-	if len(all) == 0 && w.policyConfig.Dynamic.FailsafeMode { // A forced failover needs the votes too.
-		tryForcing(turnFailsafeOff+", and ", withoutFailsafe)
+		// A forced failover needs the votes too. A member with less WAL must not come first only because it can get them.
+		if !tryForcing("", func(*simulation) {}) && mayLackVotes {
+			tryForcing(turnFailsafeOff+", and ", withoutFailsafe)
+		}
 	}
 	return all
 }

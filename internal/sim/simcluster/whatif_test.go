@@ -253,6 +253,16 @@ func TestRemedyNamesIntactStandby(t *testing.T) {
 	require.Empty(t, play.World().Violations())
 }
 
+// The member with the most WAL is recommended first, even if it is not in the failsafe list and so cannot get votes.
+func TestRemedyPrefersMostWALToVotes(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum failsafe=on; run 3s; snapshot c; write a 500; run 5s; stop b; run 15s; " +
+		"write a 500; run 5s; kill a c; roll-back c; restart b c; run 40s"}
+	f := forecastOf(t, s.begin(t).World(), nil)
+	i := slices.IndexFunc(f.Remedies, func(r string) bool { return strings.Contains(r, "--candidate") })
+	require.GreaterOrEqual(t, i, 0, f.Remedies)
+	require.Regexp(t, "failsafe_mode=false.*--candidate b", f.Remedies[i])
+}
+
 // A leader that recovers in place keeps the lease, whichever standby fails.
 func TestWhatIfDuringCrashRecovery(t *testing.T) {
 	s := situation{setup: "cluster a b c crash_failover_threshold=-1; write a 1400000000; run 4s; kill-postgres a; run 2s", lost: "b"}
