@@ -136,8 +136,24 @@ func describePhases(o events.Outage) string {
 	return strings.Join(parts, ", ")
 }
 
+// describeWaitForOtherCandidate describes the time during which a member held the lease without a recorded term as the primary.
+func describeWaitForOtherCandidate(o events.Outage) string {
+	for _, d := range o.Decisions {
+		if policy.Reason(d.Reason) == policy.ReasonPromoteTimeout {
+			return fmt.Sprintf("waiting for the promotion of %s, which stalled", d.Member)
+		}
+	}
+	return "waiting for the lease or for another candidate"
+}
+
 // describePhase describes what happens during a phase.
 func describePhase(phase string, o events.Outage) string {
+	if o.UnrecordedLeaders > 0 { // The lease that o.To waited for was not that of o.From.
+		switch policy.Reason(phase) {
+		case policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing:
+			return describeWaitForOtherCandidate(o)
+		}
+	}
 	if o.Released || o.Kind == events.KindSwitchover {
 		switch policy.Reason(phase) {
 		case events.PhaseNotice, policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonRepointing:

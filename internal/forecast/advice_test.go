@@ -47,3 +47,9 @@ func TestAdviceAfterPgCtl(t *testing.T) {
 	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonShutDown}
 	require.Contains(t, (&clusterView{}).outageAdvice(o), "`pgregent restart`")
 }
+
+func TestPhaseOfStalledPromotion(t *testing.T) {
+	o := events.Outage{From: "a", To: "c", UnrecordedLeaders: 1, Released: true,
+		Decisions: []events.Decision{{Member: "b", Reason: "promote-timeout"}}}
+	require.Equal(t, "waiting for the promotion of b, which stalled", describePhase("repointing", o))
+}
