@@ -21,7 +21,7 @@ func decideAsFollower(v View, c Config) Decision { return followLeader(v, c, v.C
 func followLeader(v View, c Config, name string) Decision {
 	switch v.Server.Data {
 	case DataEmpty, DataInterrupted:
-		return decideClone(v, c, name, "the data directory is empty or was left by an interrupted clone", false)
+		return decideClone(v, c, name, "the data directory is empty or was left by an interrupted clone or rewind", false)
 	case DataInvalid, DataUnknown:
 		return unusableDataDecision(describeUnusableData(v), c.Dynamic.LoopWait)
 	}
