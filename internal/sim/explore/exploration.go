@@ -196,8 +196,8 @@ func (e *exploration) summarize() error {
 	err := w.Flush()
 	fmt.Fprint(e.log, b.String())
 	err = errors.Join(err, os.WriteFile(filepath.Join(e.dir, "summary.txt"), []byte(b.String()), 0o644))
-	if failed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d seeds have failed; see docs/internals/simulation.md", failed))
+	if len(e.groups) > 0 {
+		err = errors.Join(err, errors.New("seeds have failed; see docs/internals/simulation.md"))
 	}
 	return err
 }
