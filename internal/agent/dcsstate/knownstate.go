@@ -121,7 +121,7 @@ func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, recor
 	}
 	changed = changed || erasedEpoch != t.ErasedEpoch
 	t.ErasedEpoch, t.startupEpoch = erasedEpoch, 0
-	t.Lease.Counter = record.Counter
+	t.Lease.Counter, t.Lease.WritableAt = record.Counter, record.WritableAt // These change with every renewal.
 	changed = changed || !reflect.DeepEqual(t.Lease, record)
 	t.Lease = record
 	switch {
