@@ -190,6 +190,9 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
 		r.Writable = s.RunsAsPrimary() && !r.Bootstrapping
+		if r.Writable { // Health checks wait only for the first start of a new cluster, and not during a later stop.
+			r.BootstrappedAt = time.Time{}
+		}
 		r.Backups = n.cfg.BackupStatus
 	}
 	n.report.planned.update(r)

@@ -91,6 +91,7 @@ type Report struct {
 	// running, because it outlives a detached agent.
 	Undetermined bool
 	// BootstrappedAt is when this agent asked for the lease of a new cluster, or zero. PostgreSQL starts only afterwards.
+	// It is zero again once the server has accepted writes.
 	BootstrappedAt time.Time
 	// Bootstrapping reports whether this leader is creating the cluster, and would discard it if that failed.
 	Bootstrapping bool
