@@ -176,8 +176,9 @@ type Member struct {
 	// AheadOfEpoch is set if this standby has WAL that its primary has lost, as after a rollback of the primary's disk.
 	// It holds that primary's lease epoch. Patroni does not set it.
 	AheadOfEpoch uint64
-	// LastPromotion is the ID of the latest promotion in the WAL of a member without a REST API, or "" if it has none.
-	// SeenDiscarded is the last element of LeaseMetadata.Discarded that the member had read by then.
+	// A member without a REST API publishes these, because its upstream cannot ask whether it has abandoned WAL before creating
+	// its slot. LastPromotion is the ID of the latest promotion in its WAL, or "" if it has none. SeenDiscarded dates that
+	// statement: it is the newest ID that the member had read in LeaseMetadata.Discarded.
 	LastPromotion, SeenDiscarded string
 	Problems                     []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not

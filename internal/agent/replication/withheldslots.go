@@ -104,8 +104,9 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 			m := s.store.Members[i]
 			peer = s.peers.Poll(ctx, []cluster.Member{m})[0].PolicyPeer(m)
 			if m.APIURL == "" {
-				// A member key can be older than a promotion that the member has followed without its agent. It counts only if it
-				// was written after the last promotion was discarded.
+				// Only the member key describes this member's WAL, and it may be outdated: while its agent was down, the server may
+				// have followed a promotion that the cluster has since discarded. A key that names the newest discarded promotion
+				// was written after that.
 				isCurrent := isOnLineage && m.SeenDiscarded == metadata.Discarded[len(metadata.Discarded)-1]
 				isCompatible := m.LastPromotion == "" || ancestry.HasPromotion(local, m.LastPromotion)
 				peer.Reachable = isCurrent && isCompatible

@@ -150,10 +150,12 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 	return first, failed
 }
 
-// skipRejectedFile marks a partial segment as archived if PostgreSQL has failed to archive it. Two promotions from one segment
-// create different files with this name, and an archive that rejects the second would never get any later WAL (hazard B12).
-// Skipping is harmless whatever the cause: no recovery reads the file, because the new timeline begins with the same WAL.
-// It does the same for a history file that needsNoArchiving.
+// skipRejectedFile marks file as archived if PostgreSQL has failed to archive it and no recovery needs it. PostgreSQL retries a
+// rejected file forever, so the archive would never get any later WAL (hazard B12). There are two such kinds of files:
+//
+//   - A partial segment. Two promotions from one segment create different files of the same name, and an archive rejects the
+//     second. No recovery reads it, because the new timeline begins with the same WAL.
+//   - The history file of a timeline whose ID the archive already has; see needsNoArchiving.
 func (a *Archiver) skipRejectedFile(ctx context.Context, file string) {
 	defer a.checkingRejection.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
