@@ -39,8 +39,9 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
 	// reports success. The local WAL would then be mistaken for the leader's, although it has diverged (hazards B10,
 	// B11).
-	history := n.server.ObserveNow(ctx).Control.TimelineHistory
-	if tip := history.Tip; !src.Remote && tip != 0 && tip < metadata.Promotion.Timeline {
+	tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip
+	if isOnOldTimeline := tip != 0 && tip <= end.Timeline && tip < metadata.Promotion.Timeline; isOnOldTimeline && !src.Remote {
+		n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}) }) // pg_rewind may at least have run crash recovery.
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
 			tip, src.Name, metadata.Promotion.Timeline)
 	}

@@ -168,7 +168,9 @@ func decidePromotion(v View, c Config) Decision {
 func promotionToMake(v View) (p cluster.Promotion, announced bool) {
 	b := v.Server.Branch
 	p = v.Lease.Metadata.Promotion
-	isOwn := p.ID == uniquePromotionID(v, p.Timeline) && !v.Lease.Metadata.StandbyLeader // A rewind may have undone it.
+	// An earlier run of the agent has used another ID. If it has requested that promotion, the server may complete it at any time.
+	isUnderWay := v.Server.StartedAs == RolePrimary && p.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
+	isOwn := (isUnderWay || p.ID == uniquePromotionID(v, p.Timeline)) && !v.Lease.Metadata.StandbyLeader // A rewind may have undone it.
 	if isOwn && p.Parent() == b.End.Timeline && !ancestry.HasPromotion(b.Promotions, p.ID) {
 		p.LSN = b.End.LSN
 		return p, true
