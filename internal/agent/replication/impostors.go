@@ -44,6 +44,7 @@ type memberReport struct {
 	// observedAt is when the member took the position in its last response, or failed to respond, on the leader's clock. It is 0
 	// if the member has not been asked.
 	observedAt time.Duration
+	isSilent   bool // it has failed to respond
 }
 
 // observe updates the check. It returns true if WAL should be written, so that an idle cluster completes the check too.
@@ -83,8 +84,12 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.
 }
 
 // senderVerificationTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
-func (c *Sync) senderVerificationTimeout() time.Duration {
-	return max(3*c.config.LoopWait, 6*time.Second)
+func (c *Sync) senderVerificationTimeout(report memberReport) time.Duration {
+	timeout := max(3*c.config.LoopWait, 6*time.Second)
+	if report.isSilent { // Its agent may be restarting. The key is then outdated, until it is replaced or expires.
+		timeout += c.config.TTL
+	}
+	return timeout
 }
 
 // verifySenderIdentities updates the checks from the primary's status, and reports the suspect names. It returns true
@@ -102,8 +107,8 @@ func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 		if c.senderChecks[name] == nil {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
-		check := c.senderChecks[name]
-		if check.observe(byName[name], c.server.Current, c.reportOf(name), c.host.Now(), c.senderVerificationTimeout()) {
+		check, report := c.senderChecks[name], c.reportOf(name)
+		if check.observe(byName[name], c.server.Current, report, c.host.Now(), c.senderVerificationTimeout(report)) {
 			needWAL = true
 		}
 		if !check.verified && check.passedAt != 0 { // The DCS may be applying the member's writes late.
@@ -144,7 +149,7 @@ func (c *Sync) reportOf(name string) (r memberReport) {
 	now := c.host.Now()
 	p := c.peers.LatestResponse(m, now)
 	if p.Polled {
-		r.observedAt = now - p.Age - p.EndAge
+		r.observedAt, r.isSilent = now-p.Age-p.EndAge, !p.Reachable
 	}
 	if p.Streaming {
 		r.streamed = max(r.streamed, p.End.LSN)
