@@ -308,14 +308,14 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 	}
 }
 
-// leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not yet published the ID of its
+// leaderAwaitsPromotion reports whether the lease holder may run as a replica and has not yet published the ID of its
 // promotion in the lease metadata.
 func leaderAwaitsPromotion(m CycleSnapshot) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
-	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, leader.Name)
-	primary := leader.Role == cluster.RolePrimary
-	return ok && leader.Pgregent != "" && !primary && !announced &&
-		!m.Cluster.Config.StandbyCluster
+	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, m.Cluster.Leader.Name)
+	runsPatroni := ok && leader.Pgregent == ""
+	mayBeReplica := leader.Role != cluster.RolePrimary || m.Lease.Metadata.StandbyLeader // Its key can be missing or outdated.
+	return mayBeReplica && !runsPatroni && !announced
 }
 
 // recordObservedLeaderChange records that this node follows another leader, or that the cluster has no leader.
