@@ -205,7 +205,9 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 			return t.member == e.Other && (t.lastEpoch != 0 && t.hasEpoch(e.Other, e.Epoch) ||
 				(t.lastEpoch == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
 		}
-		if slices.ContainsFunc(own, same) {
+		// A leader whose server has crashed can be promoted again in the same epoch.
+		isRecorded := func(t term) bool { return same(t) && (t.timeline == 0 || t.timeline >= e.Timeline) }
+		if slices.ContainsFunc(own, isRecorded) {
 			continue
 		}
 		from := h.inferredTermStart(e, own, terms)
