@@ -44,7 +44,9 @@ type memberReport struct {
 	// observedAt is when the member took the position in its last response, or failed to respond, on the leader's clock. It is 0
 	// if the member has not been asked.
 	observedAt time.Duration
-	isSilent   bool // it has failed to respond
+
+	// isUnconfirmed reports that the key shows a running server, but that the member has not responded with a position.
+	isUnconfirmed bool
 }
 
 // observe updates the check. It returns true if WAL should be written, so that an idle cluster completes the check too.
@@ -86,7 +88,7 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.
 // senderVerificationTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
 func (c *Sync) senderVerificationTimeout(report memberReport) time.Duration {
 	timeout := max(3*c.config.LoopWait, 6*time.Second)
-	if report.isSilent { // Its agent may be restarting. The key is then outdated, until it is replaced or expires.
+	if report.isUnconfirmed { // Its agent may be restarting, or its postmaster may hang. The key is then replaced, or expires.
 		timeout += c.config.TTL
 	}
 	return timeout
@@ -149,7 +151,8 @@ func (c *Sync) reportOf(name string) (r memberReport) {
 	now := c.host.Now()
 	p := c.peers.LatestResponse(m, now)
 	if p.Polled {
-		r.observedAt, r.isSilent = now-p.Age-p.EndAge, !p.Reachable
+		r.observedAt = now - p.Age - p.EndAge
+		r.isUnconfirmed = m.State == cluster.StateRunning && p.End.LSN == 0
 	}
 	if p.Streaming {
 		r.streamed = max(r.streamed, p.End.LSN)
