@@ -147,3 +147,15 @@ func TestReportWithPromotionLongAfterAcquisition(t *testing.T) {
 	}, at(200))
 	require.Equal(t, []events.Leadership{{Member: "b", Epoch: 2, Timeline: 2, From: at(100), ApproximateStart: true}}, leaders)
 }
+
+// A later timeline does not start a second term while the leader's own record of the first one lasts.
+func TestReportWithLaterTimelineWithinTerm(t *testing.T) {
+	leaders, outages := events.Reconstruct([]events.Event{
+		{At: at(10), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
+		{At: at(50), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 3},
+		{At: at(100), Member: "b", Kind: events.StoppedWrites, Epoch: 2},
+	}, at(200))
+	require.Len(t, leaders, 1)
+	require.Len(t, outages, 1)
+	require.Equal(t, at(100), outages[0].Began)
+}

@@ -206,7 +206,10 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 				(t.lastEpoch == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
 		}
 		// A leader whose server has crashed can be promoted again in the same epoch.
-		isRecorded := func(t term) bool { return same(t) && (t.timeline == 0 || t.timeline >= e.Timeline) }
+		isRecorded := func(t term) bool {
+			hadEnded := !t.until.at.IsZero() && t.until.at.Before(e.At)
+			return same(t) && (!hadEnded || t.timeline == 0 || t.timeline >= e.Timeline)
+		}
 		if slices.ContainsFunc(own, isRecorded) {
 			continue
 		}
