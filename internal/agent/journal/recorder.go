@@ -326,7 +326,12 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 		if m.LeaseRecord.Holder == e.Other {
 			e.Epoch = m.LeaseRecord.Epoch
 		}
-		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
+		l, ok := m.Cluster.Member(e.Other)
+		announced := m.Lease.Metadata.Promotion.Timeline
+		if known := max(announced, l.Timeline); known != 0 && e.Timeline > known {
+			return // The timeline is newer than this node's copy of the DCS, so it may be that of another leader.
+		}
+		if e.Timeline < announced ||
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
 			ok && l.Pgregent != "" && e.Epoch == 0 {
 			return // The leader's new timeline has not arrived here yet.
