@@ -249,7 +249,9 @@ func whyLagging(v View, c Config, at wal.LSN) Cause {
 // synchronous standby and still has the WAL that the last primary saw it flush. Otherwise a large transaction would
 // prevent a failover that loses no acknowledged commit. See "Lagging synchronous standbys" in docs/internals/arguments.md.
 func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) bool {
-	wasStandbyLeader := v.Lease.Metadata.StandbyLeader && v.Lease.Holder == name
+	// A standby leader that announces its promotion is no longer marked as one, even if the promotion then fails.
+	announced := v.Lease.Metadata.Promotion
+	wasStandbyLeader := v.Lease.Holder == name && (v.Lease.Metadata.StandbyLeader || announced.Member() == name)
 	if hasRemoteData := name == v.Self.Name && v.Server.RemoteData; wasStandbyLeader && hasRemoteData {
 		// This node published the leader's position itself, before it took the data of a remote cluster with less WAL. It
 		// would never reach that position again.
@@ -261,7 +263,6 @@ func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) 
 	hasAcknowledgedWAL := sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
 	// The announcement of a promotion resets CommitsWait. If that promotion stalls, the next candidate would lose its exemption,
 	// although no commit has been acknowledged since. It keeps the exemption if it has all WAL that the stalled candidate had.
-	announced := v.Lease.Metadata.Promotion
 	isUnfinished := flushed.Primary == announced.Member() && flushed.Members[flushed.Primary].Timeline < announced.Timeline
 	equalsCandidate := c.isSynchronous() && isUnfinished && !endsBefore(end, wal.Position{Timeline: announced.Timeline - 1, LSN: announced.LSN})
 	return c.Dynamic.MaximumLagIsDefault && (commitsWaited || equalsCandidate) && hasAcknowledgedWAL
