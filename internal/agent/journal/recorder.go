@@ -79,8 +79,9 @@ type CycleSnapshot struct {
 	wallTime            time.Time // the wall-clock time of View.Now
 	clock               clockHistory
 	writeTransitions    []writeTransition
-	hasObservationGap   bool      // the server was unobserved for a while since its last transition
-	previousHeartbeatAt time.Time // last heartbeat of the previous run
+	stopRequestedAt     time.Duration // when the server was asked to stop, if it has not been seen stopped yet
+	hasObservationGap   bool          // the server was unobserved for a while since its last transition
+	previousHeartbeatAt time.Time     // last heartbeat of the previous run
 }
 
 func (m CycleSnapshot) wallTimeOf(at time.Duration) time.Time {
@@ -294,7 +295,11 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		order.Other, order.Planned = a.Target, true
 		r.stopCause = order
 	case policy.Fence, policy.Restart:
-		r.stopCause = order
+		// If the server has just been asked to stop, its writes ended for the reason of that request.
+		isStopping := m.stopRequestedAt != 0 && m.stopRequestedAt < m.Now && m.Now-m.stopRequestedAt < promptStopTime
+		if r.stopCause == nil || !isStopping {
+			r.stopCause = order
+		}
 	case policy.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
 		r.stopCause = &events.Event{Reason: events.ReasonRestoring,
 			Detail: "PostgreSQL was stopped for a restore in place to " + m.Cluster.Restore.Target}
