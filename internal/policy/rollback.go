@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/pgregent/pgregent/internal/ancestry"
@@ -80,9 +81,9 @@ func whyRolledBack(v View) Cause {
 	// A node that is about to be promoted on such data got the lease by a forced failover, and must not give it up again.
 	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	switch {
-	case (v.Server.Rollback.Overwrote || endsInOverwrittenWAL(v)) && !forced:
+	case (v.Server.Rollback.Overwrote || endsInOverwrittenWAL(v) || StandbyAheadOfLeader(v) != "") && !forced:
 		return causef("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
-			"and this member may lack acknowledged commits", end.Timeline)
+			"and this member may lack acknowledged commits", cmp.Or(end.Timeline, v.Server.Branch.History.Tip))
 	case lostWALBytes(v) > 0:
 		return causef("the data directory was rolled back: its WAL ends at %v, at least %d bytes before the "+
 			"position that this member had flushed", end, lostWALBytes(v))
@@ -121,13 +122,28 @@ func whyPrimaryLostWAL(v View) Cause {
 	if v.Server.Role != RolePrimary || !v.Lease.Open {
 		return noCause
 	}
-	for _, m := range v.Cluster.Members {
-		if m.AheadOfEpoch == v.Lease.Epoch {
-			return causef("standby %s is ahead of this primary on the same timeline: the data directory was "+
-				"rolled back", m.Name)
-		}
+	if name := StandbyAheadOfLeader(v); name != "" {
+		return causef("standby %s is ahead of this primary on the same timeline: the data directory was rolled back", name)
 	}
 	return whyRolledBack(v)
+}
+
+// StandbyAheadOfLeader returns a standby that has found itself ahead of this node's primary, or "". The report still
+// counts after that primary has stopped, until the lease is acquired again or a Patroni member takes over.
+func StandbyAheadOfLeader(v View) string {
+	epoch := v.Lease.Epoch
+	if !v.Lease.Open {
+		hasOtherLeader := v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name
+		if epoch = v.Lease.RecordEpoch; v.Lease.Holder != v.Self.Name || hasOtherLeader {
+			return ""
+		}
+	}
+	for _, m := range v.Cluster.Members {
+		if m.AheadOfEpoch == epoch && epoch != 0 {
+			return m.Name
+		}
+	}
+	return ""
 }
 
 // releaseIfRolledBack releases the lease of a leader that has lost WAL and does not run as primary. Starting or promoting

@@ -1,6 +1,7 @@
 package lineage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -152,6 +153,10 @@ func (r *RollbackDetector) View() policy.Rollback {
 // RecordDecision remembers the findings of a decision and shows them in the member's problems.
 func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 	timeline := v.Server.Branch.End.Timeline
+	// A standby's report ends with the epoch, so it is remembered here. The end of a stopped server's WAL may be unknown.
+	if tip := cmp.Or(timeline, v.Server.Branch.History.Tip); tip != 0 && policy.StandbyAheadOfLeader(v) != "" {
+		r.lineage.markPrimaryOnRolledBackData(tip)
+	}
 	switch {
 	case d.Finding == policy.FindingRolledBack:
 		if v.Server.Role == policy.RolePrimary {
