@@ -28,6 +28,12 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 			n.applySnapshot(snap, sent)
 		}
 	}
+	promotionTimeout := policy.PromotionTimeout(policy.Config{Dynamic: n.config.Dynamic})
+	if t := n.tasks.Current; t != nil && t.promotionStalledFor(n.host.Now()) >= promotionTimeout {
+		// This cycle may abort the promotion, which can have completed during the read (liveness property L4).
+		asked = n.host.Now()
+		n.server.RequestObservation()
+	}
 	n.server.TrackLoopStall()
 	after := uint64(0)
 	if n.tasks.Current != nil && n.tasks.Current.hasReturned {
