@@ -150,7 +150,7 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 		errorf("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.PresumedEnd)
 	}
 	for _, a := range p.acks {
-		if a.n.name != l.Member && a.at > from+reportTolerance && a.at < until-reportTolerance && !p.twoWritersAt(a.at) {
+		if a.n.name != l.Member && a.at > from+reportTolerance && a.at < until-reportTolerance && !p.otherWriterAt(a.n, a.at) {
 			errorf("%s acknowledged a write at %.3fs, in the leadership of %s from %.3fs to %.3fs", a.n.name, a.at.Seconds(),
 				l.Member, from.Seconds(), until.Seconds())
 			return
@@ -158,15 +158,12 @@ func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, 
 	}
 }
 
-// twoWritersAt reports whether two servers accepted writes at the given time. Invariant I1 covers that case.
-func (p *writeHistory) twoWritersAt(at time.Duration) bool {
-	n := 0
-	for _, s := range p.intervals {
-		if s.from <= at && (s.until == 0 || s.until >= at) {
-			n++
-		}
-	}
-	return n > 1
+// otherWriterAt reports whether a server other than n's accepted writes at the given time. Invariant I1 covers that case.
+// The intervals of n do not matter, because a backend can acknowledge a commit after its postmaster has exited.
+func (p *writeHistory) otherWriterAt(n *Node, at time.Duration) bool {
+	return slices.ContainsFunc(p.intervals, func(s writableInterval) bool {
+		return s.n != n && s.from <= at && (s.until == 0 || s.until >= at)
+	})
 }
 
 // intervalAfter returns the interval that ended an outage: the one of the reported member that began closest to at. It
@@ -249,7 +246,7 @@ func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf fu
 		errorf("%s the next primary was not %s", of, o.To)
 		return
 	}
-	overlaps := after != nil && p.twoWritersAt(after.from)
+	overlaps := after != nil && p.otherWriterAt(after.n, after.from)
 	if !o.AtMost && !withinTolerance(before.until, from) && !overlaps {
 		errorf("%s it began at %.3fs", of, before.until.Seconds())
 	}
