@@ -110,6 +110,8 @@ func (h *history) classifyOutage(last, next term) string {
 	switch {
 	case last.member == next.member:
 		return KindRestart
+	case e != nil && e.At.After(next.from.at) && previous.Member != "" && !previous.Released:
+		return KindFailover // It had already been replaced when it stopped, so its plan had no effect.
 	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isPrecise() || previous.Complete && !previous.Crashed):
 		return KindSwitchover
 	case e == nil && previous.Complete && !previous.Crashed:

@@ -295,9 +295,9 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		order.Other, order.Planned = a.Target, true
 		r.stopCause = order
 	case policy.Fence, policy.Restart:
-		// If the server has just been asked to stop, its writes ended for the reason of that request.
+		// If the server has just been asked to stop, before a fence was due, its writes ended for the reason of that request.
 		isStopping := m.stopRequestedAt != 0 && m.stopRequestedAt < m.Now && m.Now-m.stopRequestedAt < promptStopTime
-		if r.stopCause == nil || !isStopping {
+		if r.stopCause == nil || !isStopping || m.wasFenceDue(m.stopRequestedAt) {
 			r.stopCause = order
 		}
 	case policy.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
