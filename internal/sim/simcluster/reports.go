@@ -33,6 +33,9 @@ type ack struct {
 	at     time.Duration
 	n      *Node
 	record *walRecord
+	// isInShutdown marks a commit that was still waiting for a standby at a fast shutdown. The model completes it, as the
+	// worst case for durability. PostgreSQL terminates its session, so it does not show that writes were accepted.
+	isInShutdown bool
 }
 
 func (p *writeHistory) beginInterval(n *Node) {
@@ -66,7 +69,7 @@ func (p *writeHistory) recordAck(n *Node, r *walRecord) {
 	if n.isRemote {
 		return
 	}
-	p.acks = append(p.acks, ack{n.w.now, n, r})
+	p.acks = append(p.acks, ack{n.w.now, n, r, n.pg.state == pgStopping})
 	for i := range slices.Backward(p.intervals) {
 		if p.intervals[i].n == n {
 			p.intervals[i].ackCount++
@@ -213,7 +216,7 @@ func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf fu
 	}
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	for _, a := range p.acks {
-		if a.at > from+reportTolerance && a.at < until-reportTolerance && !o.AtMost {
+		if a.at > from+reportTolerance && a.at < until-reportTolerance && !o.AtMost && !a.isInShutdown {
 			errorf("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
 			return
 		}
