@@ -65,6 +65,10 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	}
 	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
+	if n.config.StandbyCluster {
+		// This write may mark the holder as a standby leader, and may be applied after the cluster has ceased to be a standby cluster.
+		n.rollback.RequireNewTimeline()
+	}
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	previousDeadline := cmp.Or(step.Shorten, n.lease.Deadline())
 	deadline := n.lease.RecordOutcome(step, res, err)

@@ -116,7 +116,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		return classifyStartError(ctx, err)
 	}
 	abandoned := ctx.Err()
-	if abandoned == nil && role == postgres.RolePrimary && n.config.StandbyCluster {
+	if metadata, _ := n.lease.Metadata(); abandoned == nil && role == postgres.RolePrimary && (n.config.StandbyCluster || metadata.StandbyLeader) {
 		abandoned = errStandbyCluster
 	}
 	if abandoned != nil {

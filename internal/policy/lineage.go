@@ -314,6 +314,11 @@ func mayContinueTimeline(v View) bool {
 	if v.Server.Rollback.Unconfirmed || existsInTwoVersions {
 		return false
 	}
+	// Safety: a standby leader has deleted the sync key, and the election after it assumes that there are no commits to protect.
+	// Only the announcement of a promotion changes the record before the first commit.
+	if v.Lease.Metadata.StandbyLeader {
+		return false
+	}
 	last, known := v.Lease.Metadata.Promotion, latestRecordedTimeline(v)
 	if known != 0 && localTimeline(v) != known {
 		return false

@@ -137,6 +137,9 @@ func (r *RollbackDetector) overwrittenWALEnd() wal.Position {
 	return wal.Position{Timeline: timeline, LSN: math.MaxUint64}
 }
 
+// RequireNewTimeline keeps the stopped server from continuing its timeline as primary in this epoch.
+func (r *RollbackDetector) RequireNewTimeline() { r.walEndUnconfirmed = true }
+
 // View returns the policy's view of r.
 func (r *RollbackDetector) View() policy.Rollback {
 	s := r.server.Status
