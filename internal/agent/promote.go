@@ -36,8 +36,8 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			// The setting that rejects clients must be on disk before the promotion, in case the agent restarts.
 			return err
 		}
-		if n.config.StandbyCluster {
-			return errStandbyCluster
+		if err := n.checkMayBecomePrimary(epoch); err != nil {
+			return err
 		}
 		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
 			return err

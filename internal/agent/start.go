@@ -104,6 +104,18 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	return n.launchPostmaster(ctx, role, epoch)
 }
 
+// checkMayBecomePrimary returns an error if what has been read since the decision rules out a primary in the epoch.
+func (n *Node) checkMayBecomePrimary(epoch uint64) error {
+	if metadata, _ := n.lease.Metadata(); n.config.StandbyCluster || metadata.StandbyLeader {
+		return errStandbyCluster
+	}
+	// During a pause, no fence cancels the task if the successor has already released the lease (invariant I4).
+	if record, _, ok, _ := n.lease.Record(); ok && record.Epoch > epoch {
+		return fmt.Errorf("%s has acquired the lease since (epoch %d)", record.Holder, record.Epoch)
+	}
+	return nil
+}
+
 // launchPostmaster starts the configured server through the guard and waits until it accepts connections.
 func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch uint64) error {
 	if err := n.stateDir.Flush(ctx); err != nil {
@@ -116,8 +128,8 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		return classifyStartError(ctx, err)
 	}
 	abandoned := ctx.Err()
-	if metadata, _ := n.lease.Metadata(); abandoned == nil && role == postgres.RolePrimary && (n.config.StandbyCluster || metadata.StandbyLeader) {
-		abandoned = errStandbyCluster
+	if abandoned == nil && role == postgres.RolePrimary {
+		abandoned = n.checkMayBecomePrimary(epoch)
 	}
 	if abandoned != nil {
 		// Preparing the start as primary may have removed standby.signal. Restore it, so that a server started without
