@@ -95,6 +95,10 @@ func (m CycleSnapshot) wasFenceDue(at time.Duration) bool {
 	return !m.Dynamic.Pause && at >= deadline-m.Self.FenceHeadStart
 }
 
+// maxTimelineWait limits how long the start of a primary stays unrecorded. A hung postmaster allows no observation, but its
+// sessions continue.
+const maxTimelineWait = 2 * time.Second
+
 // eventsForCycle returns the events of one HA cycle.
 func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	r.cycleEvents = nil
@@ -102,7 +106,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	r.pendingTransitions = append(r.pendingTransitions, m.writeTransitions...)
 	for len(r.pendingTransitions) > 0 {
 		c := r.pendingTransitions[0]
-		if c.acceptsWrites && len(r.pendingTransitions) == 1 && m.Server.Role != policy.RolePrimary {
+		if c.acceptsWrites && len(r.pendingTransitions) == 1 && m.Server.Role != policy.RolePrimary && m.Now-c.latestAt < maxTimelineWait {
 			break // Wait for the next observation, which shows the timeline.
 		}
 		r.pendingTransitions = r.pendingTransitions[1:]
