@@ -3,6 +3,7 @@ package admin_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -21,6 +22,7 @@ func TestPauseAndResume(t *testing.T) {
 			require.NoError(t, err)
 			require.Len(t, plan.Steps, 1)
 			require.NoError(t, step.run(t.Context(), admin.PauseOptions{Wait: true}))
+			synctest.Wait() // An HA cycle writes the member key before it updates Status. This lets it end without advancing the clock.
 			for _, name := range []string{"pg1", "pg2", "pg3"} {
 				require.Equal(t, step.paused, c.Node(name).Status().Paused, name)
 			}
