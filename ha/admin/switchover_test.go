@@ -85,6 +85,7 @@ func TestSwitchoverFollowsItsPlan(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, plan.NewLeader, change.Leader)
 			require.NotEqual(t, before, change.Leader)
+			synctest.Wait() // Status changes at the end of the HA cycle.
 			require.True(t, c.Node(change.Leader).Status().Writable)
 			c.WaitForReplicas()
 		}
@@ -189,6 +190,7 @@ func TestFailoverAfterLeaderIsKilled(t *testing.T) {
 			Progress: func(p admin.Progress) { warnings = append(warnings, p) }})
 		require.NoError(t, err)
 		require.Equal(t, "pg3", change.Leader)
+		synctest.Wait()
 		require.True(t, c.Node("pg3").Status().Writable)
 		require.Equal(t, "pg1", warnings[0].Member)
 		require.ErrorIs(t, warnings[0].Err, admin.ErrUnavailable)

@@ -47,6 +47,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	}
 	n.bootstrap.recordAcquisition(a, n.lease.Epoch(), n.guard.Nonce, !configured)
 	n.counters["lease_acquisitions_total"]++
+	n.lease.StandbyMarkInDoubt = false
 	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
 	n.store.MarkLeaseAcquired()
 	n.server.OnLeaseAcquired()

@@ -30,7 +30,8 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	}
 	promotionTimeout := policy.PromotionTimeout(policy.Config{Dynamic: n.config.Dynamic})
 	if t := n.tasks.Current; t != nil && t.promotionStalledFor(n.host.Now()) >= promotionTimeout {
-		// This cycle may abort the promotion, which can have completed during the read (liveness property L4).
+		// This cycle would abort the stalled promotion. It may have completed while the DCS was read, so the server is observed
+		// again first; otherwise a healthy primary could be stopped (liveness property L4).
 		asked = n.host.Now()
 		n.server.RequestObservation()
 	}

@@ -65,11 +65,9 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	}
 	ops := append(n.leaderKeyOps(), n.failsafe.FailsafeKeyOps(step.FailsafeMembers())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
-	if n.config.StandbyCluster {
-		// This write may mark the holder as a standby leader, and may be applied after the cluster has ceased to be a standby cluster.
-		n.rollback.RequireNewTimeline()
-	}
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
+	// A renewal that succeeds makes all earlier ones fail their compare-and-swap.
+	n.lease.StandbyMarkInDoubt = err != nil && (n.lease.StandbyMarkInDoubt || n.config.StandbyCluster)
 	previousDeadline := cmp.Or(step.Shorten, n.lease.Deadline())
 	deadline := n.lease.RecordOutcome(step, res, err)
 	n.counters.RecordOperation("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)

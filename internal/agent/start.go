@@ -106,7 +106,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 
 // checkMayBecomePrimary returns an error if what has been read since the decision rules out a primary in the epoch.
 func (n *Node) checkMayBecomePrimary(epoch uint64) error {
-	if metadata, _ := n.lease.Metadata(); n.config.StandbyCluster || metadata.StandbyLeader {
+	if metadata, _ := n.lease.Metadata(); n.config.StandbyCluster || metadata.StandbyLeader || n.lease.StandbyMarkInDoubt {
 		return errStandbyCluster
 	}
 	// During a pause, no fence cancels the task if the successor has already released the lease (invariant I4).

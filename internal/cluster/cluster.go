@@ -176,10 +176,12 @@ type Member struct {
 	// AheadOfEpoch is set if this standby has WAL that its primary has lost, as after a rollback of the primary's disk.
 	// It holds that primary's lease epoch. Patroni does not set it.
 	AheadOfEpoch uint64
-	// A member without a REST API publishes these, because its upstream cannot ask whether it has abandoned WAL before creating
-	// its slot. LastPromotion is the ID of the latest promotion in its WAL, or "" if it has none. SeenDiscarded dates that
-	// statement: it is the newest ID that the member had read in LeaseMetadata.Discarded.
-	LastPromotion, SeenDiscarded string
+	// LastPromotion is the ID of the latest promotion in the member's WAL, or "" if it has none. Only a member without a REST API
+	// publishes it: before its upstream creates its slot, it has no other way to learn whether the member has abandoned WAL.
+	LastPromotion string
+	// SeenDiscarded is the last ID in LeaseMetadata.Discarded when the member published LastPromotion. If the list has grown
+	// since, LastPromotion may be outdated.
+	SeenDiscarded string
 	Problems                     []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.

@@ -83,7 +83,7 @@ func renewalDue(v View, c Config) bool {
 	standbyAwaitsRenewal := c.Dynamic.EarlyFailover && lostSyncStandbySinceRenewal(v)
 	membersAwaitRenewal := standbyAwaitsRenewal || primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v)
 	historyIsOutdated := promotionUnpublished(v) || lineageUnpublished(v)
-	recordIsOutdated := historyIsOutdated || v.Failsafe.ListPending || v.Lease.Restored
+	recordIsOutdated := historyIsOutdated || v.Failsafe.ListPending || v.Lease.Restored || v.Lease.StandbyMarkInDoubt
 	return membersAwaitRenewal || recordIsOutdated
 }
 

@@ -168,7 +168,8 @@ func decidePromotion(v View, c Config) Decision {
 func promotionToMake(v View) (p cluster.Promotion, announced bool) {
 	b := v.Server.Branch
 	p = v.Lease.Metadata.Promotion
-	// An earlier run of the agent has used another ID. If it has requested that promotion, the server may complete it at any time.
+	// The ID contains the agent's DCS session, so a restarted agent would choose a new one. It keeps the announced ID if the guard
+	// has already allowed that promotion, because the server may complete it at any time.
 	isUnderWay := v.Server.StartedAs == RolePrimary && p.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	isOwn := (isUnderWay || p.ID == uniquePromotionID(v, p.Timeline)) && !v.Lease.Metadata.StandbyLeader // A rewind may have undone it.
 	if isOwn && p.Parent() == b.End.Timeline && !ancestry.HasPromotion(b.Promotions, p.ID) {

@@ -316,7 +316,7 @@ func mayContinueTimeline(v View) bool {
 	}
 	// Safety: a standby leader has deleted the sync key, and the election after it assumes that there are no commits to protect.
 	// Only the announcement of a promotion changes the record before the first commit.
-	if v.Lease.Metadata.StandbyLeader {
+	if v.Lease.Metadata.StandbyLeader || v.Lease.StandbyMarkInDoubt {
 		return false
 	}
 	last, known := v.Lease.Metadata.Promotion, latestRecordedTimeline(v)

@@ -22,7 +22,7 @@ type Rollback struct {
 	// Branch.End is older.
 	Verified bool
 	// Unconfirmed reports whether the stopped primary could not be compared with all of its standbys. One of them may
-	// have WAL that it has lost, so it must not continue its timeline. The same applies after a renewal as standby leader.
+	// have WAL that it has lost, so it must not continue its timeline.
 	Unconfirmed bool
 	// Overwrote reports whether this node ran as primary on rolled-back data, on the timeline that it is on.
 	Overwrote bool

@@ -152,6 +152,9 @@ type Lease struct {
 	NeedVotes bool
 	// NoDeadline reports whether the open epoch was renewed during a pause, so that the guard has no deadline.
 	NoDeadline bool
+	// StandbyMarkInDoubt reports whether a renewal that may set Metadata.StandbyLeader has failed, and none has succeeded since.
+	// The DCS may still apply it, even after the cluster has ceased to be a standby cluster.
+	StandbyMarkInDoubt bool
 }
 
 // Role is the observed or requested role of a PostgreSQL server.

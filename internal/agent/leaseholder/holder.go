@@ -46,6 +46,9 @@ type Holder struct {
 	dcsWrites          dcsWriteHealth
 	resumedAPIURLs     map[string]string // the members' API addresses as the previous agent knew them; see MemberAPIURLs
 
+	// StandbyMarkInDoubt is the value of policy.Lease.StandbyMarkInDoubt. The caller that renews the lease maintains it.
+	StandbyMarkInDoubt bool
+
 	confirmation           newestRecordEvidence
 	resumedWithoutDeadline bool // see FoundEpochWithoutDeadline
 }
@@ -368,6 +371,10 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
 		}
 		v.RenewEvery = l.RenewInterval(l.config.TTL, l.config.LoopWait)
+		if l.LastRenewedAt() == 0 { // A restarted agent renews first, however recently the machine has booted.
+			v.SinceRenewal = max(v.SinceRenewal, v.RenewEvery)
+		}
+		v.StandbyMarkInDoubt = l.StandbyMarkInDoubt
 	}
 	if v.Present {
 		v.Metadata, _ = l.Metadata()

@@ -137,9 +137,6 @@ func (r *RollbackDetector) overwrittenWALEnd() wal.Position {
 	return wal.Position{Timeline: timeline, LSN: math.MaxUint64}
 }
 
-// RequireNewTimeline keeps the stopped server from continuing its timeline as primary in this epoch.
-func (r *RollbackDetector) RequireNewTimeline() { r.walEndUnconfirmed = true }
-
 // View returns the policy's view of r.
 func (r *RollbackDetector) View() policy.Rollback {
 	s := r.server.Status
@@ -156,7 +153,8 @@ func (r *RollbackDetector) View() policy.Rollback {
 // RecordDecision remembers the findings of a decision and shows them in the member's problems.
 func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 	timeline := v.Server.Branch.End.Timeline
-	// A standby's report ends with the epoch, so it is remembered here. The end of a stopped server's WAL may be unknown.
+	// A standby reports that it is ahead of this leader only until the epoch ends, so the rollback is recorded durably now.
+	// The timeline history stands in for the end of the WAL, which may be unknown while the server is stopped.
 	if tip := cmp.Or(timeline, v.Server.Branch.History.Tip); tip != 0 && policy.StandbyAheadOfLeader(v) != "" {
 		r.lineage.markPrimaryOnRolledBackData(tip)
 	}
