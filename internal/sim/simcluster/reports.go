@@ -263,10 +263,12 @@ func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf fu
 	if o.Kind == events.KindRestore && (after.n.wasRestored || wasRestoredInPlace) {
 		return // It does not depend on how the last primary stopped, and its loss is not reported as certain.
 	}
-	graceful := before.endedByHandover || before.lastWALTip != nil && before.endedCleanly
+	// A primary that shuts down after its standbys have replaced it has handed nothing over.
+	handedOver := before.endedByHandover && before.until <= after.from
+	graceful := handedOver || before.lastWALTip != nil && before.endedCleanly
 	if restart := before.n == after.n; restart != (o.Kind == events.KindRestart) ||
 		o.Kind == events.KindSwitchover && !graceful ||
-		o.Kind == events.KindFailover && before.endedByHandover && before.endedCleanly && !o.AtMost {
+		o.Kind == events.KindFailover && handedOver && before.endedCleanly && !o.AtMost {
 		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)
