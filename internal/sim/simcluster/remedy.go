@@ -111,11 +111,13 @@ func firstRemedy(findings []health.Finding) (printed, command string) {
 }
 
 // hasRecovered reports whether the cluster is healthy, apart from the damage that the row permits. A replica that streams
-// with mixed WAL has violated I10, and no member can see that.
+// with mixed WAL has violated I10, and no member can see that. A cluster has not recovered while an agent is still frozen,
+// because that fault may yet cost it its primary.
 func (w *World) hasRecovered() bool {
 	primary := w.soleLeader()
 	return primary != nil && !slices.ContainsFunc(w.nodes, func(n *Node) bool {
 		isDamaged := n.disk.hasMixedWAL && n.pg.streaming && n.pg.streamSource == primary
-		return n.failsToFollow(primary) && (!isDamaged || !w.rowPermits("I10"))
+		isFrozen := n.agent != nil && n.agent.isFrozen()
+		return isFrozen || n.failsToFollow(primary) && (!isDamaged || !w.rowPermits("I10"))
 	})
 }
