@@ -185,12 +185,14 @@ func promotionToMake(v View) (p cluster.Promotion, announced bool) {
 // PostgreSQL numbers alike, so it must never be used twice.
 func uniquePromotionID(v View, to wal.Timeline) string {
 	id := cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
-	isEarlierUse := func(p cluster.Promotion) bool { return p.ID == id && p.Timeline < to }
-	if slices.ContainsFunc(v.Server.Branch.Promotions, isEarlierUse) { // It was promoted before under the same lease.
+	wasUsed := func(id string) bool { // It was promoted before under the same lease.
+		return slices.ContainsFunc(v.Server.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == id && p.Timeline < to })
+	}
+	if wasUsed(id) {
 		id += fmt.Sprintf("+%d", to)
 	}
 	// A rewind to a remote cluster erases promotions from the local history, but other members may still have them.
-	for slices.Contains(v.Lease.Metadata.Discarded, id) {
+	for slices.Contains(v.Lease.Metadata.Discarded, id) || wasUsed(id) {
 		id += "+"
 	}
 	return id
