@@ -225,9 +225,12 @@ func (w *World) checkNoSpuriousFence(a *agent, task policy.Task, why string) {
 	diskIsFull := n.postgresFault == faultDiskFull && !n.acceptsConnections()
 	diskHasFailed := len(a.stateWriteStarts) > 0 && n.clock()-a.stateWriteStarts[0] >= diskwait.Timeout
 	shutdownIsOverdue := task.Kind == policy.TaskDemote && task.For > 10*time.Second
+	// The agent's last observation and the decision cannot happen at the same moment.
+	thawedAt := max(n.pg.frozenUntil, n.pg.postmaster.frozenUntil)
+	isUnresponsive := !n.acceptsConnections() || thawedAt > 0 && w.now-thawedAt < 250*time.Millisecond
 	switch {
 	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
-	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && (shutdownIsOverdue || !n.acceptsConnections())):
+	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && (shutdownIsOverdue || isUnresponsive)):
 	case w.recordExemptionIf(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
 	case w.recordExemptionIf(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
 	case w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
