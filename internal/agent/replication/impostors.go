@@ -77,9 +77,9 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.
 		k.suspectedImpostor = false
 	case k.passedAt == 0:
 		k.passedAt = now
-	case report.observedAt < k.passedAt:
-		// An earlier position is no evidence. If the member's HA loop stays blocked, its key expires and it is no longer eligible.
-	case now >= k.passedAt+timeout:
+	case report.observedAt >= k.passedAt+timeout:
+		// An earlier position is no evidence, however late it is reported. If the member's HA loop stays blocked, its key expires and it
+		// is no longer eligible.
 		k.suspectedImpostor = true
 	}
 	return false

@@ -67,5 +67,6 @@ func TestSenderCheckAwaitsCurrentPosition(t *testing.T) {
 	require.False(t, observe(10, time.Second, time.Second))
 	require.False(t, observe(20, time.Second, 2*time.Second))
 	require.False(t, observe(30, time.Second, 9*time.Second))
+	require.False(t, observe(30, 2050*time.Millisecond, 9*time.Second), "the member has not had its two seconds")
 	require.True(t, observe(30, 9*time.Second, 10*time.Second))
 }
