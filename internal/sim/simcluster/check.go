@@ -297,6 +297,7 @@ func (n *Node) hasNotRenewedSince(at time.Duration) bool {
 type writePermission struct {
 	epoch           uint64
 	validUntil      time.Duration // on the node's clock
+	ttl             time.Duration // of the last confirmed write
 	lastWriteSentAt time.Duration // when the last confirmed write was sent, in simulated time
 	renewalSentAt   time.Duration // when the first request of its renewal was sent, on the node's clock
 }
@@ -507,7 +508,9 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
 		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
 	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
-	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || slices.Contains(s.noFailover, last.name) || overdue && cannotAct
+	serverHangs := last.pg.state != pgStopped && last.pg.postmaster.isFrozen()
+	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || slices.Contains(s.noFailover, last.name) ||
+		overdue && (cannotAct || serverHangs)
 
 	switch {
 	case w.recordExemptionIf(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
@@ -566,5 +569,6 @@ func (w *World) onLeaseStepConfirmed(s *inFlightLeaseStep) {
 		s.sender.writeEntitlement = writePermission{epoch: s.record.Epoch}
 	}
 	s.sender.writeEntitlement.validUntil = max(s.sender.writeEntitlement.validUntil, until)
+	s.sender.writeEntitlement.ttl = time.Duration(s.record.TTL)
 	s.sender.writeEntitlement.lastWriteSentAt, s.sender.writeEntitlement.renewalSentAt = s.simTime, s.sentAt
 }

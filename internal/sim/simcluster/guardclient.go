@@ -258,8 +258,11 @@ func (c *guardClient) Close() error {
 // recordGrantDeadline records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
 // requested before the node learned of a lower ttl, and last for the ttl in the record.
 func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
-	rec, _ := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value)
-	ttl := max(t.TTL, time.Duration(rec.TTL))
+	ttl := n.writeEntitlement.ttl // The record may already be that of a successor that the standbys have elected.
+	if rec, _ := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value); rec.Epoch <= t.Epoch {
+		ttl = time.Duration(rec.TTL)
+	}
+	ttl = max(ttl, t.TTL)
 	if b := &n.writeEntitlement; b.epoch == t.Epoch && t.Deadline > b.validUntil &&
 		t.Deadline <= t.Sent+lease.Validity(ttl) &&
 		t.Sent > b.renewalSentAt {
