@@ -504,7 +504,8 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
 	newest := c.History.Timeline()
 	acquiredSince := w.oracle.acquisitionOrder[acquisition{last, old.Epoch}] < w.oracle.acquisitionCount-1
-	superseded := acquiredSince ||
+	copiedFromPatroni := lastLacksWAL && w.oracle.lineageNode != nil && w.oracle.lineageNode.isPatroni // It can reuse a timeline ID.
+	superseded := acquiredSince || copiedFromPatroni ||
 		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
 		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
 	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
