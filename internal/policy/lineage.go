@@ -93,15 +93,25 @@ func noMemberMatchesLineage(v View, meta cluster.LeaseMetadata) bool {
 }
 
 // isLineageLost reports whether this node has diverged, and no member is left that could continue the cluster's lineage. The
-// last holder of the lease has responded too, so the lineage is not merely out of reach.
+// last holder of the lease has responded too, so the lineage is not merely out of reach. A member whose WAL ends before the
+// fork does not count: this node has all of it, and may have acknowledged commits that the member lacks.
 func isLineageLost(v View) bool {
-	return whyDiverged(v).Applies() && noMemberMatchesLineage(v, metadataWithoutAbortedPromotions(v))
+	if !whyDiverged(v).Applies() {
+		return false
+	}
+	meta := metadataWithoutAbortedPromotions(v)
+	v.Peers = slices.DeleteFunc(slices.Clone(v.Peers), func(p Peer) bool {
+		relation, _ := ancestry.Compare(ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}, v.Server.Branch)
+		return p.Reachable && p.Name != v.Lease.Holder && relation == ancestry.RelationBehind
+	})
+	return noMemberMatchesLineage(v, meta)
 }
 
 // acceptsDivergedData reports whether diverged data may become the primary.
 //
-// Safety: only a forced request, which accepts the loss of commits, promotes such data, and never while a member has the lineage.
-// PostgreSQL must run as a standby, so that the acquisition announces a new timeline and replaces the lineage in the record.
+// Safety: only a forced request, which accepts the loss of commits, promotes such data, and never while a member has WAL of the
+// lineage that this node lacks. PostgreSQL must run as a standby, so that the acquisition announces a new timeline and replaces the
+// lineage in the record.
 func acceptsDivergedData(v View) bool {
 	return operatorForcedThisNode(v) && v.Server.isResponsiveReplica() && isLineageLost(v)
 }

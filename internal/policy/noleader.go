@@ -79,7 +79,7 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 		d.Detail = "no leader, and the lease record lacks this node's latest timeline; starting PostgreSQL read-only"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	case isStopped && isLineageLost(v):
-		d.Detail = "no leader, and all members have diverged; starting PostgreSQL read-only so that a failover can be forced"
+		d.Detail = "no leader, and no member can continue the latest timeline; starting PostgreSQL read-only so that a failover can be forced"
 		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
