@@ -182,7 +182,7 @@ type Member struct {
 	// SeenDiscarded is the last ID in LeaseMetadata.Discarded when the member published LastPromotion. If the list has grown
 	// since, LastPromotion may be outdated.
 	SeenDiscarded string
-	Problems                     []string // conditions that need an operator's attention, one sentence each; pgregent only
+	Problems      []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.
 	Preparing string
