@@ -47,5 +47,5 @@ func (l *Lease) ResumeFromFailsafeMemo(m FailsafeMemo, now time.Duration) {
 // process sent could change the failsafe list unnoticed. That is ruled out by the memo, or by this process's first
 // renewal, after which the earlier ones fail their compare-and-swap.
 func (l *Lease) knowsPendingRenewals() bool {
-	return l.resumedFromMemo || l.ownLeaderKeyVersion != dcs.Absent
+	return l.resumedFromMemo || l.HasWrittenRecord()
 }

@@ -80,6 +80,10 @@ func (l *Lease) Deadline() time.Duration { return l.deadline }
 // LastRenewedAt returns when the last successful renewal began. It is valid only while the epoch is open.
 func (l *Lease) LastRenewedAt() time.Duration { return l.lastRenewedAt }
 
+// HasWrittenRecord reports whether this process has acquired or renewed the lease in the open epoch. Until it has, a renewal
+// that an earlier process has sent may still be applied.
+func (l *Lease) HasWrittenRecord() bool { return l.ownLeaderKeyVersion != dcs.Absent }
+
 // RenewInterval returns the maximum interval between renewals (rule R1) for the configured ttl and loopWait. It uses
 // the shorter of that ttl and the record's. A longer ttl has no effect on the guard's deadline until a renewal has
 // written it, and a shorter one is about to be written.

@@ -371,7 +371,7 @@ func (l *Holder) View(now time.Duration) policy.Lease {
 			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
 		}
 		v.RenewEvery = l.RenewInterval(l.config.TTL, l.config.LoopWait)
-		if l.LastRenewedAt() == 0 { // A restarted agent renews first, however recently the machine has booted.
+		if !l.HasWrittenRecord() { // A restarted agent renews first, however recently the machine has booted.
 			v.SinceRenewal = max(v.SinceRenewal, v.RenewEvery)
 		}
 		v.StandbyMarkInDoubt = l.StandbyMarkInDoubt
