@@ -1,8 +1,86 @@
 // Package pgregent is the root of a library that keeps a PostgreSQL cluster highly available and is compatible with
-// Patroni. It contains no code. To embed a member in a program, start with package ha. To operate
-// clusters from a program, start with package ha/admin.
+// Patroni. It contains no code. This page leads from a first member to a callback of your own, and then lists the packages.
+// examples/embed is the complete program; the excerpts below omit its error handling.
 //
-// A member combines a distributed configuration store (DCS), a PostgreSQL controller and the HA loop:
+// # The parts of a member
+//
+// Each machine runs one member, which is an ha.Node in your program. The members share a distributed configuration store (DCS),
+// in which one of them holds the leader lease. Only that member runs PostgreSQL as a primary, and the others stream from it.
+//
+// A primary must stop before its lease expires, even if your program hangs. A second process, the guard, sees to that. It is your
+// own executable, started again, so main must begin with:
+//
+//	fence.Main()
+//
+// # A first member
+//
+// Open the DCS. All members of a cluster use the same prefix.
+//
+//	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"10.0.0.9:2379"}, Prefix: "/service/orders"})
+//
+// Describe the local server. The data directory may be empty: the first member creates the cluster, and later ones clone it.
+//
+//	server, err := local.Open(local.Config{
+//		Name:        "pg1",
+//		Scope:       "orders",
+//		DataDir:     "/srv/pg1",
+//		Listen:      "10.0.0.1:5432",
+//		Superuser:   local.Credentials{Username: "postgres", Password: pgPassword},
+//		Replication: local.Credentials{Username: "replicator", Password: pgPassword},
+//	})
+//
+// Connect the two in a node.
+//
+//	node, err := ha.New(ha.Config{
+//		Name:     "pg1",
+//		Scope:    "orders",
+//		Store:    store,
+//		Postgres: server,
+//		APIURL:   "http://10.0.0.1:8008/patroni",
+//		Peers:    rest.ClientOptions{Username: "admin", Password: apiPassword},
+//	})
+//
+// Members ask each other for their WAL positions during an election, so each must serve the REST API at its APIURL.
+//
+//	listener, err := net.Listen("tcp", "10.0.0.1:8008")
+//	handler := node.Handler(rest.Options{Username: "admin", Password: apiPassword})
+//	go rest.NewServer(handler, slog.Default()).Serve(listener)
+//
+// Run the node. When ctx is done, it hands leadership over, stops PostgreSQL and returns.
+//
+//	err = node.Run(ctx)
+//
+// For further members, start the same program on other machines, with their own names and addresses. If the program is killed,
+// the others wait for its lease to expire; ha.ReleaseLease lets them take over at once.
+//
+// # A callback
+//
+// Clients must find the new primary after a failover. A callback moves whatever leads them there. The subpackages of callbacks
+// do so for a DNS name, a virtual IP address and PgBouncer. For anything else, write a function:
+//
+//	register := callbacks.Func(func(ctx context.Context, e callbacks.Event) error {
+//		if !e.IsPrimary() {
+//			return nil
+//		}
+//		return registry.SetPrimary(ctx, e.Member, e.Epoch) // your code
+//	})
+//
+// List it in ha.Config.Callbacks. An event describes a state, not a step: the function is retried until it succeeds or a newer
+// event replaces it, so it must be idempotent. It never delays a promotion. A call from a former primary can therefore arrive late,
+// and the receiver should reject an epoch that is lower than one that it has seen.
+//
+// Package ha/hatest tests a callback across a failover, in memory and without servers.
+//
+// # Operating a cluster
+//
+// A program need not be a member to check a cluster or to switch over. Package ha/admin does what the command line does:
+//
+//	client, err := admin.New(admin.Config{Cluster: "orders", OpenDCS: openStore})
+//	status, err := client.Status(ctx)
+//
+// # Packages
+//
+// These packages make up a member and its clients:
 //
 //	ha                     Node: run a member, query its status, switch over, fail over, pause
 //	ha/events              event logs and incident reports
