@@ -140,6 +140,7 @@ func (m *Machine) step(now time.Duration, children int) {
 		m.escalation.stage = stageImmediate
 		m.emit(SignalPostmaster{guardapi.ModeImmediate})
 	case stageNone:
+		// Before the time for fencing, a step is due only because the agent has not returned.
 		if now < m.fencingStartsAt() {
 			m.closeEpochAfterAgentLoss(now, children)
 			return
@@ -154,6 +155,7 @@ func (m *Machine) step(now time.Duration, children int) {
 			m.emit(FreezeSessions{})
 			return
 		}
+		// A fast shutdown comes first, because it lets the standbys receive all WAL.
 		m.setShutdownProgress(shutdownProgress{stage: stageFast, fastShutdownAt: now, nextStepAt: m.state.Deadline})
 		m.emit(SignalPostmaster{guardapi.ModeFast})
 	}

@@ -92,8 +92,10 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		// No waiting time is known to be enough: the record may have a longer ttl, be paused, or require votes.
 		return AcquireCheck{Why: l.recordErr.Error()}
 	case l.leaderItem.Version != dcs.Absent && !l.leaderKeyRemovable():
+		// A Patroni leader writes only this key, so nothing in the record can show that it has stopped (rule R5).
 		return AcquireCheck{Why: fmt.Sprintf("%q holds the leader key", l.leaderItem.Value)}
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
+		// The holder of a deleted or damaged record keeps running until its deadline (rule R4d).
 		if fresh && l.recordItem.Version == dcs.Absent {
 			return AcquireCheck{Allowed: true, Why: "the cluster is new"}
 		}
@@ -103,15 +105,19 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		}
 		return l.addVoteRequirement(l.checkTTLElapsed(now, l.configuredTTL, why), fresh)
 	case l.record.State == StateReleased:
+		// A release follows the end of the holder's primary (rule R8), so neither a pause nor a grant matters.
 		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
+		// Only this node's guard could run that primary, and its epoch is closed (rule R4c).
 		return AcquireCheck{Allowed: true, Why: "this node was the last lease holder and no longer runs a primary"}
 	case l.record.Paused && !l.mayAcquirePaused && !slices.Contains(l.id.PreviousNonces, l.record.Nonce):
+		// The holder's guard may have no deadline, so the wait below would prove nothing.
 		return AcquireCheck{Why: fmt.Sprintf(
 			"the lease of %s does not expire because it was last renewed while the cluster was paused; start its "+
 				"agent, or, if you are certain that its PostgreSQL is down, run pgregent failover with a candidate",
 			l.record.Holder)}
 	case l.revokedVersion == l.recordItem.Version && !l.record.Paused:
+		// The holder may be running, but it cannot acknowledge commits. Neither its deadline nor its grants matter (rule R15).
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}
 	default:

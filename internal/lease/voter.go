@@ -137,6 +137,7 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 	case q.TTL <= 0 || q.Nonce == "":
 		return v.refusal(0, "the request has no nonce or no ttl")
 	case !v.state.Joined:
+		// The checks below rely on the saved votes, and this member may have forgotten one (rule R14).
 		return v.refusal(0, "this member lost its failsafe voter state and must be added to the failsafe member list again")
 	case !closed:
 		return v.refusal(0, "this member is the leader")
@@ -146,10 +147,12 @@ func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterRespo
 		return v.refusal(0, fmt.Sprintf("this member has voted to replace the holder of lease version %v, and the "+
 			"request's version (%v) is not newer", v.state.Closed, q.Stamp))
 	case left > 0 && v.state.Grant.Nonce != q.Nonce:
+		// The other holder may be accepting writes on that grant. Only its own holder can have it extended.
 		return v.refusal(left, fmt.Sprintf("this member's failsafe grant to %s has not expired", to))
 	case v.whyStampImplausible(q.Stamp) != "":
 		return v.refusal(0, v.whyStampImplausible(q.Stamp))
 	case q.Stamp.Epoch < v.state.Known.Epoch:
+		// The holder has been replaced without this member's vote, and may not know it.
 		return v.refusal(0, fmt.Sprintf("this member has seen a later epoch (lease version %v)", v.state.Known))
 	}
 	v.state.Known = maxStamp(v.state.Known, q.Stamp)

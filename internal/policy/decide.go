@@ -27,10 +27,12 @@ const (
 func Decide(v View, c Config) Decision {
 	d := awaitDataDirInspection(v, decideByState(v, c))
 	d = addRollingRestartActions(v, c, d)
+	// Only a decision without actions is replaced by a refusal, so a request that is being carried out stays.
 	d = refuseFailover(v, c, d)
 	d = addOnlineUpgradeSteps(v, c, d)
 	d = addOnlineRestoreSteps(v, c, d)
 	d = refuseStalledSwitchover(v, d)
+	// The steps above can replace the decision, or renew the lease themselves. The renewal is therefore added after them.
 	d = addLeaseRenewal(v, c, d)
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
@@ -63,45 +65,58 @@ func awaitDataDirInspection(v View, d Decision) Decision {
 // decideByState applies the first rule that matches the node's situation. Fencing a primary that must not run has the
 // highest priority. Next, a running task is left to finish. Otherwise the decision depends on the state of the cluster.
 func decideByState(v View, c Config) Decision {
+	// Every later rule may wait for something, and the lease expires meanwhile.
 	if d, ok := fenceIfLeaseUnsafe(v, c); ok {
 		return d
 	}
+	// These two tasks can hang while the lease is renewed. If they were left to finish, no other member could take over.
 	if d, ok := abortStalledPromotion(v, c); ok {
 		return d
 	}
 	if d, ok := abortDemotionOnFailedDisk(v); ok {
 		return d
 	}
+	// A task changes the server or its data directory, so the rules below would act on a state that is about to be outdated.
 	if v.Task.Kind != TaskNone {
 		return decideWhileTaskRuns(v)
 	}
+	// An upgrade or a restore in place can leave a data directory that the rules below would start, or take for another cluster's.
+	// They precede the shutdown, so that a stopping leader ends its cutover first.
 	if d, ok := decideUpgrade(v, c); ok {
 		return d
 	}
 	if d, ok := decideRestoreInPlace(v, c); ok {
 		return d
 	}
+	// The agent must be able to exit during a DCS outage.
 	if v.Stopping {
 		return decideShutdown(v, c)
 	}
+	// The rules below rely on the keys in the DCS being current.
 	if !v.Store.isReachable() {
 		return decideDuringDCSOutage(v, c)
 	}
+	// No rule below, not even an operator's request, may start or replace the data of another cluster.
 	if d, ok := refuseForeignData(v, c); ok {
 		return d
 	}
+	// The other members are waiting for this, so it precedes all work that concerns only this node.
 	if d, ok := releaseUnusedLeaseOrLeaderKey(v, c); ok {
 		return d
 	}
+	// A restart or a reinitialization can be requested in any role, and during a pause.
 	if d, ok := handleOperatorRequest(v, c); ok {
 		return d
 	}
+	// Operators upgrade during a pause, and the lease record then describes a database system that this node no longer has.
 	if d, ok := decideAfterManualUpgrade(v, c); ok {
 		return d
 	}
+	// The unreachable leader's lease is still valid, so the rule for followers would keep reconnecting to it (rule R15).
 	if d, ok := decideEarlyFailover(v, c); ok {
 		return d
 	}
+	// A standby is stopped whether or not there is a leader, because it would replay WAL without the missing files.
 	if d, ok := stopIfDataIncomplete(v, c); ok {
 		return d
 	}
@@ -111,6 +126,7 @@ func decideByState(v View, c Config) Decision {
 		d := Decision{Reason: ReasonBusy, Detail: "completing a shutdown of PostgreSQL that is already in progress"}
 		return startTaskUnlessBackingOff(v, TaskStop, d, FinishShutdown{})
 	case c.Dynamic.Pause:
+		// The rules for each role below start, stop and promote PostgreSQL, which belongs to the operator now.
 		return decideWhilePaused(v, c)
 	case v.Lease.Open:
 		return repairFailingSessions(v, c, decideAsLeader(v, c))
@@ -123,6 +139,7 @@ func decideByState(v View, c Config) Decision {
 		}
 		return d
 	case v.Failsafe.GrantedTo != "":
+		// A leader in failsafe mode can be running although its key and its lease have expired in the DCS (rule R12).
 		if d, ok := followFailsafeLeader(v, c); ok {
 			return d
 		}

@@ -18,11 +18,13 @@ func decideAsLeader(v View, c Config) Decision {
 			Wake: leaderlessCycleInterval}
 	}
 	s := v.Server
+	// Without data there is nothing to start or to wait for, whatever the processes are doing.
 	if s.hasNoData() || s.Data == DataInvalid {
 		return stepDownWithoutData(v)
 	}
 	switch {
 	case s.Process == ProcessOrphans:
+		// These processes can still acknowledge commits, so neither a start nor a release is safe yet.
 		return Decision{Reason: ReasonOrphans, Detail: "the postmaster has exited; the guard is terminating its " +
 			"remaining processes",
 			Wake: 20 * time.Millisecond}
@@ -30,16 +32,20 @@ func decideAsLeader(v View, c Config) Decision {
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding",
 			Wake: leaderlessCycleInterval}
 	case s.Incomplete.Applies() && s.Process == ProcessNone:
+		// The next two cases would start the server, which would replay WAL without the missing files.
 		return decideLeaderWithIncompleteData(v, c)
 	case c.Dynamic.StandbyCluster:
+		// The remaining cases lead to a primary, which a standby cluster must not have.
 		return decideAsStandbyLeader(v, c)
 	case s.Process == ProcessNone:
 		return decideLeaderDown(v, c)
 	case s.Process == ProcessForeign:
+		// The guard cannot enforce the deadline on such a server, however healthy it is.
 		return Decision{Reason: ReasonForeignServer, Wake: time.Second,
 			Actions: []Action{Fence{Why: "PostgreSQL was started outside pgregent"}},
 			Detail:  "PostgreSQL was started outside pgregent; restarting it under the guard process"}
 	case !s.Responsive:
+		// The role is unknown without a response.
 		return decideUnresponsiveLeader(v, c)
 	case s.Role == RoleReplica:
 		return decidePromotion(v, c)
