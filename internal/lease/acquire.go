@@ -108,7 +108,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 		// A release follows the end of the holder's primary (rule R8), so neither a pause nor a grant matters.
 		return AcquireCheck{Allowed: true, Why: "the lease was released by " + l.record.Holder}
 	case l.record.Nonce == l.id.Nonce:
-		// Only this node's guard could run that primary, and its epoch is closed (rule R4c).
+		// The record belongs to this node's own guard, which has closed the epoch and so runs no primary (rule R4c).
 		return AcquireCheck{Allowed: true, Why: "this node was the last lease holder and no longer runs a primary"}
 	case l.record.Paused && !l.mayAcquirePaused && !slices.Contains(l.id.PreviousNonces, l.record.Nonce):
 		// The holder's guard may have no deadline, so the wait below would prove nothing.

@@ -27,7 +27,7 @@ const (
 func Decide(v View, c Config) Decision {
 	d := awaitDataDirInspection(v, decideByState(v, c))
 	d = addRollingRestartActions(v, c, d)
-	// Only a decision without actions is replaced by a refusal, so a request that is being carried out stays.
+	// A failover request is refused only after the rules above have found nothing to do for it.
 	d = refuseFailover(v, c, d)
 	d = addOnlineUpgradeSteps(v, c, d)
 	d = addOnlineRestoreSteps(v, c, d)
@@ -69,7 +69,7 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := fenceIfLeaseUnsafe(v, c); ok {
 		return d
 	}
-	// These two tasks can hang while the lease is renewed. If they were left to finish, no other member could take over.
+	// A promotion or a demotion can hang while the lease is still renewed. No other member could take over unless it is aborted.
 	if d, ok := abortStalledPromotion(v, c); ok {
 		return d
 	}
@@ -116,7 +116,7 @@ func decideByState(v View, c Config) Decision {
 	if d, ok := decideEarlyFailover(v, c); ok {
 		return d
 	}
-	// A standby is stopped whether or not there is a leader, because it would replay WAL without the missing files.
+	// A standby that lacks files must not replay more WAL, whether or not the cluster has a leader.
 	if d, ok := stopIfDataIncomplete(v, c); ok {
 		return d
 	}
