@@ -12,27 +12,27 @@ linters:
     depguard:
       rules:
         library:
-          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/api/**", "**/internal/callbackrunner/**", "**/internal/cluster/**", "**/internal/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
+          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/wire/api/**", "**/internal/agent/callbackrunner/**", "**/internal/wire/cluster/**", "**/internal/core/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
         programs:
           # docgen generates documentation from the library's tables. pgregent-etcd marks the lease record in a restored snapshot.
           files: ["**/cmd/**", "!**/cmd/internal/docgen/*.go", "!**/cmd/internal/embedded/server/restoredrecord.go", "!$test"]
           deny:
-            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "a program decides nothing; use ha or ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/lease, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/lease, desc: "a program decides nothing; use ha or ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a program decides nothing; use ha or ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "a program decides nothing; use ha or ha/admin" }
         commandline:
           files: ["**/cmd/internal/ctl/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/check, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/forecast, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/wire/api, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/diagnose/check, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/diagnose/forecast, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/backups, desc: "the command line reaches a cluster through ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/restores, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/service/backups, desc: "the command line reaches a cluster through ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/service/restores, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the command line reaches a cluster through ha/admin" }
         operations:
           files: ["**/internal/ops/*.go", "!$test"]
@@ -43,7 +43,7 @@ linters:
         transport:
           files: ["**/internal/rest/*.go", "!**/internal/rest/loopmetrics.go", "!$test"] # The metrics name the policy's tasks.
           deny:
-            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the REST API decides nothing; call internal/ops" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the REST API decides nothing; call internal/ops" }
             - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "the REST API decides nothing; call internal/ops" }
         deadcode:
           files: ["**/cmd/daemon/*.go", "**/cmd/internal/setup/*.go", "!$test"]
@@ -55,25 +55,25 @@ linters:
             - { pkg: go.etcd.io/etcd/server, desc: "only pgregent-etcd links the etcd server" }
             - { pkg: github.com/pgregent/pgregent/cmd/internal/embedded/server, desc: "only pgregent-etcd links the etcd server" }
         dcs:
-          files: ["**/dcs/**", "**/internal/lease/*.go", "!$test"]
+          files: ["**/dcs/**", "**/internal/core/lease/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres, desc: "the DCS and the lease know nothing of PostgreSQL" }
             - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the DCS, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the HA loop depends on the DCS, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/cluster, desc: "the HA loop depends on the DCS, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/wire/api, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/wire/cluster, desc: "the HA loop depends on the DCS, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the HA loop depends on the DCS, not the reverse" }
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop depends on the DCS, not the reverse" }
         postgres:
           files: ["**/postgres/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/dcs, desc: "the controller knows nothing of a DCS" }
             - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the controller, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/api, desc: "the HA loop depends on the controller, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/cluster, desc: "the HA loop depends on the controller, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/internal/policy, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/wire/api, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/wire/cluster, desc: "the HA loop depends on the controller, not the reverse" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the HA loop depends on the controller, not the reverse" }
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop depends on the controller, not the reverse" }
         loop:
-          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/api/*.go", "**/internal/rest/*.go", "**/internal/agent/**", "!$test"]
+          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/wire/api/*.go", "**/internal/rest/*.go", "**/internal/agent/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
@@ -82,19 +82,19 @@ linters:
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/backup/, desc: "the program chooses the backup tool" }
         services:
-          files: ["**/internal/backups/*.go", "**/internal/restores/*.go", "**/internal/protected/*.go", "!$test"]
+          files: ["**/internal/service/backups/*.go", "**/internal/service/restores/*.go", "**/internal/service/protected/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a service runs next to the agent; package ha connects them" }
             - { pkg: github.com/pgregent/pgregent/internal/rest$, desc: "the REST API calls the services, not the reverse" }
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
         agent:
-          files: ["**/internal/agent/**", "**/internal/api/*.go", "!$test"]
+          files: ["**/internal/agent/**", "**/internal/wire/api/*.go", "!$test"]
           deny:
-            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from internal/api" }
-            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop takes its types from internal/api" }
-            - { pkg: github.com/pgregent/pgregent/internal/backups, desc: "the HA loop never waits for a service" }
-            - { pkg: github.com/pgregent/pgregent/internal/restores, desc: "the HA loop never waits for a service" }
+            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from internal/wire/api" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop takes its types from internal/wire/api" }
+            - { pkg: github.com/pgregent/pgregent/internal/service/backups, desc: "the HA loop never waits for a service" }
+            - { pkg: github.com/pgregent/pgregent/internal/service/restores, desc: "the HA loop never waits for a service" }
             - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }
         components:
           files: ["**/internal/agent/*/*.go", "!$test"]
@@ -110,19 +110,19 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/agent/, desc: "this package is below the other components" }
         pure:
           files:
-            - "**/internal/policy/*.go"
-            - "**/internal/cluster/*.go"
-            - "**/internal/ancestry/*.go"
-            - "**/internal/dynconfig/*.go"
-            - "**/internal/pyvalue/*.go"
-            - "**/internal/redact/*.go"
-            - "**/internal/slotname/*.go"
-            - "**/internal/spelling/*.go"
-            - "**/internal/versioned/*.go"
+            - "**/internal/core/policy/*.go"
+            - "**/internal/wire/cluster/*.go"
+            - "**/internal/core/ancestry/*.go"
+            - "**/internal/config/dynconfig/*.go"
+            - "**/internal/format/pyvalue/*.go"
+            - "**/internal/format/redact/*.go"
+            - "**/internal/pg/slotname/*.go"
+            - "**/internal/format/spelling/*.go"
+            - "**/internal/format/versioned/*.go"
             - "**/ha/events/*.go"
-            - "**/internal/lease/*.go"
-            - "**/internal/syncrep/*.go"
-            - "**/internal/fencerules/*.go"
+            - "**/internal/core/lease/*.go"
+            - "**/internal/core/syncrep/*.go"
+            - "**/internal/core/fencerules/*.go"
             - "**/postgres/wal/*.go"
             - "!$test"
           deny:
@@ -153,6 +153,6 @@ linters:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|ancestry|dynconfig|pyvalue|redact|slotname|spelling|versioned|lease|syncrep|fencerules)|postgres/wal)/' }
-      - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/sim/' }
+      - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/testing/sim/' }
 formatters:
   enable: [gofmt]

@@ -16,7 +16,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full runs the documented number of seeds and takes hours; short is sized for CI.
 PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/lease ./internal/fencerules ./internal/syncrep ./internal/policy ./internal/sim/...
+PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/core/lease ./internal/core/fencerules ./internal/core/syncrep ./internal/core/policy ./internal/testing/sim/...
 # Tests on real servers, run after the simulation. "make test-all" includes their short form. The timeout applies to
 # each package; onewriter injects more than 1,200 faults, which take about 9 s each.
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 4h ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate
@@ -56,7 +56,7 @@ TORTURE ?=
 
 .PHONY: explore
 explore: ## run new seeds of the simulation and write each failure to bin/explore: make explore FOR=20m
-	@go build -o bin/pgregent-explore ./internal/sim/explore
+	@go build -o bin/pgregent-explore ./internal/testing/sim/explore
 	@bin/pgregent-explore -for '$(FOR)' $(EXPLORE)
 
 .PHONY: torture

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/postgres"
 )
 

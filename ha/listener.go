@@ -9,8 +9,8 @@ import (
 
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/listener"
+	"github.com/pgregent/pgregent/internal/service/listener"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // ListenerConfig configures a proxy that runs inside a member; see package proxy and docs/tasks/member-proxy.md. It needs

@@ -10,12 +10,12 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/backups"
-	"github.com/pgregent/pgregent/internal/check"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/service/backups"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

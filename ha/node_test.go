@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/hatest"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 )
 
 func withCluster(t *testing.T, test func(*testing.T, *hatest.Cluster)) {

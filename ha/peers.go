@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // peerClient calls the REST API of other members with the credentials and certificates of the latest configuration. It

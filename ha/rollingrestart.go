@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // RollingRestartOptions configures [Node.StartRollingRestart]. The zero value restarts all members now.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/hatest"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 )
 
 func TestUpgrade(t *testing.T) {

@@ -77,4 +77,4 @@ jobs:
     container: *debian
     steps:
       - uses: actions/checkout@v5
-      - run: PROVE=full go test ./internal/sim -run CodeBugs -timeout 0 -v
+      - run: PROVE=full go test ./internal/testing/sim -run CodeBugs -timeout 0 -v

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/callbackrunner"
-	"github.com/pgregent/pgregent/internal/testserver/bindserver"
+	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bindserver"
 )
 
 // secret is an arbitrary TSIG secret.

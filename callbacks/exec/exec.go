@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // Scripts is a Callback that runs the command line configured for an event's action. It is safe for concurrent use.

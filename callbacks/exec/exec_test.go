@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/callbackrunner"
+	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 )
 
 // script writes a shell script and returns its path.

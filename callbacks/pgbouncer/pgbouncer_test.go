@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
-	"github.com/pgregent/pgregent/internal/osproc"
-	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bouncerserver"
 )
 
 // Errors name the invalid option and never contain the password.

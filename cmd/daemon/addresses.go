@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // prefetchMemberAddresses keeps the addresses of all members known until ctx is done, because any of them may become the leader

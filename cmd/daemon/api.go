@@ -20,10 +20,10 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs/consul"
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // consulRouteCheckCallbacks returns a callback that tests the member's Consul service, if it registers one. The

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/detach"
+	"github.com/pgregent/pgregent/internal/embedded/detach"
 )
 
 // detachCommand returns the command that stops the agent and leaves PostgreSQL running.

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/detach"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded/detach"
 )
 
 // runWithEmbeddedEtcd runs the member while it supervises the embedded etcd. If the member is removed from the etcd

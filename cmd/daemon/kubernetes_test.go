@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
 )
 
 func TestKubernetesConfig(t *testing.T) {

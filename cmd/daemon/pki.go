@@ -15,11 +15,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/binding"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/security/binding"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 func TestFillPKIDir(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // streamCheckInterval is how long a stream can outlive the membership of the witness that reads it.

@@ -19,8 +19,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 func (o Options) setupEnv(out io.Writer) setup.Env {

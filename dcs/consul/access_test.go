@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
-	"github.com/pgregent/pgregent/internal/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
 )
 
 // The permissions listed in docs/consul.md are sufficient. A token without them gets a rejection, not an unknown

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
 )
 
 // Patroni's settings at ttl 8.

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/internal/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
 )
 
 // open opens a Store that is closed when the test ends.

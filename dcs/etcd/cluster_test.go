@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
 // callTimeout applies to calls that must succeed despite failed members. It is Patroni's retry_timeout at ttl 8, and

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
 // open opens a Store that is closed when the test ends.

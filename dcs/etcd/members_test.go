@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
 // TestMovedMemberIsDiscovered checks that a Store learns a new address while the endpoint that it uses still works, so

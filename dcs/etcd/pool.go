@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // pool holds the endpoints in order of preference.

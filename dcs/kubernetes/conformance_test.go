@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // This suite uses Endpoints. The one for ConfigMaps is in package configmaps, so that both slow suites run in parallel.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/internal/settings"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // TestMemberReturnsDuringTransaction creates a member's key while a transaction that requires its absence is in

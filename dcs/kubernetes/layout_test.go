@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // world is a cluster named demo in its own namespace, with two Pods.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // After Kubernetes is restored from an etcd backup, all resourceVersions go backward and cached ones are discarded.

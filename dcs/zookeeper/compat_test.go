@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
-	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
 func contains(s, sub string) bool { return strings.Contains(s, sub) }

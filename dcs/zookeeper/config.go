@@ -11,7 +11,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pgregent/pgregent/dcs/internal/settings"
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // Config configures the connection to ZooKeeper. Prefix is required, as is either Hosts or Exhibitor. Fields named like

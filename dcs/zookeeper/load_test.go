@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
-	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
 // tally records the increments of one counter by several clients.

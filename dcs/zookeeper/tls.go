@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/dcs/internal/settings"
-	"github.com/pgregent/pgregent/internal/pemkey"
+	"github.com/pgregent/pgregent/internal/security/pemkey"
 )
 
 // tlsConfig returns the configuration for a new TLS connection. It reads the files each time.

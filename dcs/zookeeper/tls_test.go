@@ -7,8 +7,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
-	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
 // Client and server certificates are both verified.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/examples/internal/program"
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

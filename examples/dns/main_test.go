@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/internal/testserver/bindserver"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bindserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

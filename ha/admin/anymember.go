@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // ErrNoResponse is wrapped, along with a class, by the error of a request to which no member has responded.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Diagnostics is everything that a cluster reports about itself, for a bug report. It may contain secrets, which

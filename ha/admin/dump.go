@@ -5,8 +5,8 @@ import (
 	"errors"
 	"io"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // DumpEnd is the text with which a complete script of [Client.DumpTables] ends.

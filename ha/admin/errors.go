@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // The classes of errors. Test for them with errors.Is; the message of the returned error gives the reason.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // WhatIf predicts what would happen if the machines of the named members failed now. It changes nothing. It is short for

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )

@@ -3,7 +3,7 @@ package admin
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // Operation is the record of an operation that takes several steps. It remains in the DCS until the next operation of

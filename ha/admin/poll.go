@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"

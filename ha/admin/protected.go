@@ -10,12 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/pgsettings"
-	"github.com/pgregent/pgregent/internal/protected"
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 func TestRestartMember(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // operated is a cluster of pg1, pg2 and pg3 with a client.

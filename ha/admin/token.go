@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/clustertoken"
-	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/security/clustertoken"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 // Token describes a join token or a proxy token, without its secret. Creating one needs the CA's key, which only the machines of the data

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // Transition is a member's way from one stable state to the next. It shows where the time of a failover, a switchover

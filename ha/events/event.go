@@ -3,7 +3,7 @@ package events
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/core/fencerules"
 )
 
 // applyEffects performs, in order, the actions that the state machine in package fencerules has requested.

@@ -33,7 +33,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence/guardapi"
-	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/core/fencerules"
 )
 
 // Aliases of the types in package guardapi.

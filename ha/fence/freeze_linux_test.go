@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/core/fencerules"
 )
 
 // Freezing stops when the server exits, because the next server may reuse its process ID.

@@ -22,9 +22,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/fencerules"
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // Main runs the guard and does not return if this process was started as one. Otherwise it returns immediately. Call it

@@ -23,8 +23,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
 )
 
 // FindPostmaster returns the running postmaster of a data directory, regardless of who started it. That is the process

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 // The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/core/fencerules"
 )
 
 // releaseTimeout limits the Options.Release program. It is shorter than idleExitTimeout, so the guard outlives it.

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // A stopped data directory contains standby.signal, so that a server started without the agent is read-only (hazard

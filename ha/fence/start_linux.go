@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
 )
 
 // startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 // watchdog resets the machine unless it receives keepalives. It covers a kernel that no longer schedules user

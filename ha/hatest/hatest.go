@@ -41,9 +41,9 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http/httptest"
 
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // isConnected reports whether the member can reach the DCS and other connected members.

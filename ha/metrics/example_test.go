@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/metrics"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // This example exports the metrics of two nodes from different clusters. See examples/embed for a real DCS and server.

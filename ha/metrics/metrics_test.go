@@ -24,9 +24,9 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/metrics"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
-	"github.com/pgregent/pgregent/internal/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
 )
 
 // withLeader runs a node until it is the leader and then calls f, in a synctest bubble whose clock does not advance

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 const (

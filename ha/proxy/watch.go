@@ -16,8 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/clustertoken"
-	"github.com/pgregent/pgregent/internal/topology"
+	"github.com/pgregent/pgregent/internal/security/clustertoken"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 // unlistedRetention is how long a Watcher keeps trying an address that the cluster no longer lists. The cluster lists only

@@ -8,7 +8,7 @@ import (
 	neturl "net/url"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/topology"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 // Waits between attempts to connect to a member.

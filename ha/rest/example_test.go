@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
 )
 
 // Handler is the REST API of a node. ha.Node.Handler returns it. Its methods are safe for concurrent use.

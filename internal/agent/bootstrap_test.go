@@ -13,9 +13,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.

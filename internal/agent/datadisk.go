@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/diskwait"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
 

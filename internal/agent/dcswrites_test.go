@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 

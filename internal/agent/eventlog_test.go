@@ -12,7 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // remembered returns the events of all members.

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // freeze makes the DCS hang for every node.

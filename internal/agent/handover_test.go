@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
 )
 
 // lingering is a guard whose server leaves an archiver running after a shutdown, until an immediate stop.

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
 // readStore counts a node's reads.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
 )
 
 // decisionMessages holds the log message for each reason. A reason can cover several steps, so a message names the

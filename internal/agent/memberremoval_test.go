@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // removalTest is a cluster of three members in which one replica is about to be removed.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/failsafe"
@@ -22,15 +23,14 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/restore"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/callbackrunner"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/logqueue"
-	"github.com/pgregent/pgregent/internal/policy"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/problem"
 )
 

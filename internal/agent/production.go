@@ -14,12 +14,12 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 func newNode(c Config) *Node {

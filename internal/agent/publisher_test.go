@@ -6,9 +6,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/callbackrunner"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // A bootstrap from a backup ends with a promotion, and PostgreSQL can be restarted before the bootstrap is complete.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 // A flood of forged requests is refused and leaves one log entry per interval.

@@ -8,11 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
-	"github.com/pgregent/pgregent/internal/knownstate"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // inFailsafeCluster runs f on a cluster of three whose members have all saved the complete failsafe list.

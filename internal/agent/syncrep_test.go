@@ -13,10 +13,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

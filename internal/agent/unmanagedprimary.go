@@ -2,8 +2,8 @@ package agent
 
 import (
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/problem"
 )
 

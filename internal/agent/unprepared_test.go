@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

@@ -12,7 +12,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // writeFile replaces a file atomically and durably with the contents of r. It creates the directory if needed.

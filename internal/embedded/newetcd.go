@@ -7,7 +7,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
 // WithNewEtcd creates an embedded DCS with the local member as its only voter, and runs it while f runs. The agent takes

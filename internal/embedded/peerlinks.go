@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 const peerDialTimeout = 3 * time.Second

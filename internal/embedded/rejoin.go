@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
 // PrepareRejoin makes the next start of a stopped member join the DCS at the client URLs as a new voter. It returns the

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // StartAction is what a StartRequest asks for.

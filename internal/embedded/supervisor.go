@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/diskwait"
+	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
 

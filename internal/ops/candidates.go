@@ -3,9 +3,9 @@ package ops
 import (
 	"slices"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // EvaluateCandidates runs policy.EvaluateCandidates outside the HA loop: which of the polled members could replace

@@ -3,7 +3,7 @@ package ops
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Member is the member on which an operation runs. The agent implements it. All methods are safe for concurrent use.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Operator is the process that runs a [MemberRemoval], a [DCSMove] or a [DCSRecovery]. Unlike other operations, these

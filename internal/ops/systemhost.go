@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // connectTimeout limits the connection attempt of SystemHost.IsListening.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/humanize"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // upgradePollInterval is the time between two checks of an upgrade's progress.

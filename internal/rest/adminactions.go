@@ -3,8 +3,8 @@ package rest
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // AdminActions is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work

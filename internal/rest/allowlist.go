@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // resolveAllowlist converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

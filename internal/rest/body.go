@@ -10,9 +10,9 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/pgregent/pgregent/internal/humanize"
-	"github.com/pgregent/pgregent/internal/pyvalue"
-	"github.com/pgregent/pgregent/internal/spelling"
+	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/spelling"
 )
 
 func badRequest(format string, args ...any) *textResponse {

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round

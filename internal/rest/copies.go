@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Copies is the service that keeps a member's restored copies. Package restores implements and documents it.

@@ -9,7 +9,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // dumpStallTimeout is how long either side of a dump waits for the other. It is generous because the client may be feeding a

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // scriptedDumps ends a dump in the way that the ID of the copy names.

@@ -6,12 +6,12 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/protected"
-	"github.com/pgregent/pgregent/internal/topology"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/failsaferpc"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 )
 

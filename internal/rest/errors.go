@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Errors that classify a [Refusal], and the error of [Client.Status] for a response without a status. Package api

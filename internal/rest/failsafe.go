@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/failsaferpc"
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/failsaferpc"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

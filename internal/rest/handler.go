@@ -19,9 +19,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // Request limits.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/pghba"
+	"github.com/pgregent/pgregent/internal/pg/pghba"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // HBAReader provides the rules of each version of the member's pg_hba.conf that may be in effect.

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"

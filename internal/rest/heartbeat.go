@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // A synchronous standby must notice within a fraction of a second that the leader has failed (lease rule R15). A stream

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // counterMetrics defines the metrics for Report.Counters, with the prefix pgregent_. Counters without labels are

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func TestOverlappingProbeRequests(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/pgregent/pgregent/internal/protected"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/service/protected"
 )
 
 const protectedUnsupported = "The handler was created without the protected settings."

@@ -13,8 +13,8 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/pyvalue"
 )
 
 // postRestart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // InPlace is the service that begins and cancels restores in place. Package backups implements and documents it.

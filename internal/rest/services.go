@@ -1,6 +1,6 @@
 package rest
 
-import "github.com/pgregent/pgregent/internal/protected"
+import "github.com/pgregent/pgregent/internal/service/protected"
 
 // Services are the parts of a member that run next to its agent. The endpoints of a nil service respond with 501.
 type Services struct {

@@ -9,7 +9,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/pgregent/pgregent/internal/pemkey"
+	"github.com/pgregent/pgregent/internal/security/pemkey"
 )
 
 // TLSOptions holds the TLS settings of the restapi section.

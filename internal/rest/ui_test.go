@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
 	public "github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // The page is a self-contained file of less than 64 kB with a Content-Security-Policy.

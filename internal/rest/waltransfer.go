@@ -3,7 +3,7 @@ package rest
 import (
 	"net/http"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"

@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/testserver/shm"
+	"github.com/pgregent/pgregent/internal/testing/testserver/shm"
 )
 
 func mainPrivileged(m *testing.M, p Privileges) int {

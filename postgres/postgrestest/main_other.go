@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 func mainAs(m *testing.M, _ Privileges, _ func(*exec.Cmd)) int { return m.Run() }

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 )
 

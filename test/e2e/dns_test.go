@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/internal/testserver/bindserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bindserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"

@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"

@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/fakepg"
-	"github.com/pgregent/pgregent/internal/fencetest"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/fencetest"
 )
 
 // clusterSet is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/clustertoken"
+	"github.com/pgregent/pgregent/internal/security/clustertoken"
 )
 
 // The output of init has a join token, which the scrubber cannot know by value: only its hash is stored.

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
 // maxLogBytes is how much of the end of each log a bundle contains.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
 // scrubber removes secrets from text. It recognizes the values that it has been given, wherever they appear, and

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/service/protected"
 )
 
 // ClusterKeys returns the function for ha.Config.ClusterKeys, which reads the keys again for each call. It is nil if the

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/logging"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 )
 
 var logLevels = map[string]slog.Level{

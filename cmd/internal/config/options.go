@@ -2,7 +2,7 @@ package config
 
 import (
 	"github.com/pgregent/pgregent/callbacks/exec"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // buildListener returns the settings of the section proxy, or nil if it is absent.

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
 // Tree returns the merged configuration, including its secrets. The caller must not modify it.

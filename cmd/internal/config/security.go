@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 func TestMisreadTagsAreNamed(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks/vip"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 )
 
 // unsupportedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

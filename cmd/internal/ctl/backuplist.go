@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

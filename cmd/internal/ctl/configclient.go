@@ -14,10 +14,10 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/pyvalue"
-	"github.com/pgregent/pgregent/internal/slotname"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // defaultClientCAFile is the name under which the documentation copies the CA certificate to a client.

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
-// TestExplain checks the text and JSON formatting of an overview. internal/sim/simcluster checks its contents.
+// TestExplain checks the text and JSON formatting of an overview. internal/testing/sim/simcluster checks its contents.
 func TestExplain(t *testing.T) {
 	responses := statuses()
 	require.Regexp(t, `^DEGRADED: (?s:.*)not_streaming`, program(t, responses)("explain"), "check would not say OK")

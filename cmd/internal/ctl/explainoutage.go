@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 )
 
 // printOutages prints the selected outages in full and lists the others.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 )
 
 func (s *session) isOnKubernetes() bool { return s.config.DCSSectionName() == "kubernetes" }

@@ -19,8 +19,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/pgenv"
+	"github.com/pgregent/pgregent/internal/pg/pgenv"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/pgenv"
+	"github.com/pgregent/pgregent/internal/pg/pgenv"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 

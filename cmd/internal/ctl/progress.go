@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/humanize"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/postgres"
 )
 

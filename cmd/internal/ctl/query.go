@@ -16,7 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 func (a *app) dsnCommand() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/replay"
+	"github.com/pgregent/pgregent/internal/diagnose/replay"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // replayCommand returns the command that reruns the policy on recorded inputs.
@@ -38,7 +38,7 @@ func (a *app) replayCommand() *cobra.Command {
 		return a.writePolicyTestScenario(scenario, records)
 	}
 	f := c.Flags()
-	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for internal/policy/testdata")
+	f.StringVar(&scenario, "scenario", "", "write the incident to this `file` as a test scenario for internal/core/policy/testdata")
 	f.StringVar(&from, "from", "", "ignore decisions before this `time`, such as \"2026-12-24 08:07\"")
 	f.StringVar(&to, "to", "", "ignore decisions after this `time`")
 	return a.withJSONFormatFlag(c)
@@ -138,7 +138,7 @@ func (a *app) writePolicyTestScenario(file string, records []replay.Record) erro
 	_, err = fmt.Fprintf(f, "# Decisions recorded on %s. Describe here what happened and what should have happened.\n%s",
 		formatTime(records[0].At), steps)
 	if err = errors.Join(err, f.Close()); err == nil {
-		a.printLine("\nWrote a scenario with %d decisions to %s. Review it, then copy it to internal/policy/testdata.",
+		a.printLine("\nWrote a scenario with %d decisions to %s. Review it, then copy it to internal/core/policy/testdata.",
 			len(records), file)
 	}
 	return err

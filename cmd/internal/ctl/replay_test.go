@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/internal/sim/simcluster"
+	"github.com/pgregent/pgregent/internal/testing/sim/simcluster"
 )
 
 // decided returns the decisions of member b after it loses its leader, in the format of GET /decisions.

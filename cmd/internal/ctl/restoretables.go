@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/sqldump"
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // restoreTables restores a copy, writes tables or a database to a file, and removes the copy unless --keep is given.

@@ -83,7 +83,7 @@ func statuses() map[string]string {
 	}
 }
 
-// TestWhatIf checks that each case yields one row in every format. internal/sim/simcluster and test/e2e/operate check
+// TestWhatIf checks that each case yields one row in every format. internal/testing/sim/simcluster and test/e2e/operate check
 // the accuracy of the forecasts.
 func TestWhatIf(t *testing.T) {
 	run := program(t, statuses())

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/pgregent/pgregent/internal/pyvalue"
-	"github.com/pgregent/pgregent/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/yaml11"
 )
 
 // This file writes YAML exactly as Python's safe_dump does (PyYAML 6, allow_unicode, width 200), because users and

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/format/yaml11"
 )
 
 // TestYAML checks that values are written as Python writes them and survive a round trip. testdata/python.py generates

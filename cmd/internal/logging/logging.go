@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
 )
 
 // LevelCritical is Patroni's CRITICAL level, for fatal errors.

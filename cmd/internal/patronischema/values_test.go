@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/pyvalue"
-	"github.com/pgregent/pgregent/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/yaml11"
 )
 
 // readings is a Python script that prints how Patroni reads each of many ways to write a value.

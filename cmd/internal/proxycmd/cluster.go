@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/proxy"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/topology"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 // tokenVariable is the environment variable that holds the token if neither --token-file nor --url is given.

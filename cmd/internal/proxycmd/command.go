@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/ha/proxy"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/pyvalue"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 const description = `Forward connections to the cluster's current primary. Run this command on the application's machine.

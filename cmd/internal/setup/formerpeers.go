@@ -10,7 +10,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 // peerListenDuration is how long init listens for the members of an existing cluster. etcd dials a missing peer ten

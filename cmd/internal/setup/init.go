@@ -12,15 +12,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/protected"
-	"github.com/pgregent/pgregent/internal/yaml11"
+	"github.com/pgregent/pgregent/internal/format/yaml11"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // DefaultClusterName is the name of a cluster unless --cluster is given.

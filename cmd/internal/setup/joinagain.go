@@ -9,8 +9,8 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // removalCheckTimeout limits how long a repeated join delays the start of a member, whose vote the cluster may need in order

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // Directories of a member that root creates without --dir. The systemd unit pgregent@NAME reads NAME.yml.

@@ -5,8 +5,8 @@ import (
 	"net"
 	"strconv"
 
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 // proxyAddressSettings names the setting of the section proxy that holds the address of each service.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/join"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 func TestJoiningMemberCopiesProxySection(t *testing.T) {

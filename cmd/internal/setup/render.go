@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pgsettings"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // yamlFileWriter builds a commented YAML file. It does not use text/template, whose use of reflection makes the linker

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/backups"
-	"github.com/pgregent/pgregent/internal/knownstate"
-	"github.com/pgregent/pgregent/internal/protected"
+	"github.com/pgregent/pgregent/internal/service/backups"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 func TestRestoredSettings(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/backups"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/protected"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/service/backups"
+	"github.com/pgregent/pgregent/internal/service/protected"
 )
 
 // restoreSettings gives the first member of a restored cluster the settings of the original, except for the backups. It returns

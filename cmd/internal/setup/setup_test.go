@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/join"
-	"github.com/pgregent/pgregent/internal/pgsettings"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 // newTestFile returns the configuration that init would write, and creates the secrets that it names. The directory's

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/internal/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
 )
 
 // The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sys/logqueue"
 )
 
 // CheckPrefix validates the key prefix of a cluster.

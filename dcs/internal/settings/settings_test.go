@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/dcs/internal/settings"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
 )
 
 func TestCheckPrefix(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // The suite runs through a Client, like the HA loop. The servers share their data, and are killed and frozen in turn.

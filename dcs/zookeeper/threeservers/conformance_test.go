@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
-	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
 // The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.

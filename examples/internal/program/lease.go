@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 // AwaitFailsafeMember waits until the leader has twice renewed a lease that lists the member. Only then can that member

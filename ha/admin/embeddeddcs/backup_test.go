@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/configfile"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/format/versioned"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 func TestBackupIsVerified(t *testing.T) {

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/api"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/fileowner"
-	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // caStepTimeout is how long the member's servers may take to put changed files into effect.

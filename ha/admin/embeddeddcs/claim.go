@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
 // PlanBindToMachine returns the plan of [Member.BindToMachine].

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 var (

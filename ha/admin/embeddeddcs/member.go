@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // Member is the member on this machine, as its configuration file described it when it was opened. It holds no

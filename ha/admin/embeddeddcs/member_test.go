@@ -19,8 +19,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
-	"github.com/pgregent/pgregent/internal/fileowner"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
 // machine is a stopped member with a CA and an external DCS in memory.

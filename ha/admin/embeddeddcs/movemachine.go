@@ -9,10 +9,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/detach"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/fileowner"
+	"github.com/pgregent/pgregent/internal/embedded/detach"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
 // movingMachine implements ops.MovingMachine.

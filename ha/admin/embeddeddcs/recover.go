@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/fileowner"
-	"github.com/pgregent/pgregent/internal/knownstate"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/fileowner"
+	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // RecoverOptions configures [Member.Recover].

@@ -8,8 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/security/join"
 )
 
 // RemoveMemberPlan is the plan of [Member.RemoveMember].

@@ -17,10 +17,10 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/hostcache"
-	"github.com/pgregent/pgregent/internal/join"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/pki"
+	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // tlsServer is a server of a member, and what a TLS handshake reveals about it.

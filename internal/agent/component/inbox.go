@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Inbox holds callbacks from observers, tasks and API requests, which the loop runs between two HA cycles. State that a

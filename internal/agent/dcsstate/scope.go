@@ -1,9 +1,9 @@
 package dcsstate
 
 import (
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/knownstate"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // A member can be restarted under another scope. Its saved state then describes the DCS keys of its former cluster.

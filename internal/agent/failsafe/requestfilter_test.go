@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 func TestDeletedHolderIsRefusedOnlyAfterRecentRead(t *testing.T) {

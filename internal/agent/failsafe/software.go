@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // memberSoftware tracks which program the other members run, as far as the lease holder knows (rule R12).

@@ -1,8 +1,8 @@
 package failsafe
 
 import (
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.

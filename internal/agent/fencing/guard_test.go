@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 )
 
 // Timeouts of a shutdown. Every step has one, because a suspended postmaster or a hung disk ignores the request (hazard

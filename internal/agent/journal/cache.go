@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/forecast"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 )
 
 // Cache caches the members' events for repeated overviews. Only new events are fetched, and the incident report is

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 )
 
 // Log is the node's persistent log of its own state changes and of leader changes, from which package events

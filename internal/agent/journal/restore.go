@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // recordRestoreOutcome records how the cutover of a restore in place has ended. Every member does, because the leader may

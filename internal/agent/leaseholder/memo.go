@@ -6,8 +6,8 @@ import (
 	"maps"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/format/versioned"
 )
 
 // guardMemo is the state that an agent leaves with its guard, in fence.Term.Memo. An agent that restarts during a DCS

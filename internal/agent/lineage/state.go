@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

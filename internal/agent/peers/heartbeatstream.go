@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // The leader pushes heartbeats to each standby over a stream. While they arrive on time, the standby sends no requests.

@@ -3,7 +3,7 @@ package peers
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // heartbeatTiming derives the timing of heartbeats from leader_silence_tolerance.

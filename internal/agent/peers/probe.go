@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/ancestry"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/ancestry"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/cluster"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 )
 
 const (

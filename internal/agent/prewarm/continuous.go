@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/api"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/dynconfig"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/internal/core/syncrep"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"

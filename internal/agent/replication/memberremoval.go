@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/slotname"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // An operator removes an absent member by writing a cluster.MemberRemoval record. The leader then ends the

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/diskwait"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/cluster"
-	"github.com/pgregent/pgregent/internal/policy"
-	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 

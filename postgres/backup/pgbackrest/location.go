@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/pgregent/pgregent/internal/spelling"
+	"github.com/pgregent/pgregent/internal/format/spelling"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/testserver/s3server"
+	"github.com/pgregent/pgregent/internal/testing/testserver/s3server"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/postgrestest"

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
-	"github.com/pgregent/pgregent/internal/redact"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/testserver/s3server"
+	"github.com/pgregent/pgregent/internal/testing/testserver/s3server"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"

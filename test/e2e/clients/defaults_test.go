@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )

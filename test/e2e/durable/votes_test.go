@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 

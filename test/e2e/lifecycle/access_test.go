@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/internal/testserver/ownercode"
+	"github.com/pgregent/pgregent/internal/testing/testserver/ownercode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )

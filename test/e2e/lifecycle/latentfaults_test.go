@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/check"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/check"
-	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
+	"github.com/pgregent/pgregent/internal/diagnose/check"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 

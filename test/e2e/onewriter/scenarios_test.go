@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/internal/policy"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 

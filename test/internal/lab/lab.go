@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/internal/testserver/shm"
+	"github.com/pgregent/pgregent/internal/testing/testserver/shm"
 )
 
 // FreePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range

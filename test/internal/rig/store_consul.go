@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
 )
 
 // consul implements Store with a local agent per daemon, as Consul is normally deployed.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
 // etcd implements Store through etcd's HTTP gateway.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
-	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 )
 
 // kube implements Store with Kubernetes API servers and one Pod object per daemon; no kubelet runs. The daemons use a

@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
 type zooKeeper struct {

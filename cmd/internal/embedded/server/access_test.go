@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/pki"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
 )
 
 // certifiedNode is a node with a certificate like those of init and join.

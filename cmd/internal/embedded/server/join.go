@@ -16,8 +16,8 @@ import (
 	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/internal/cluster"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
-	"github.com/pgregent/pgregent/internal/testserver/process"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/process"
 )
 
 // The test binary is also the server that its supervisors start.

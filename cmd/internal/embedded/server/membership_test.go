@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/testserver/certs"
-	"github.com/pgregent/pgregent/internal/testserver/process"
+	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testing/testserver/process"
 )
 
 // awaitProblem waits until the supervisor reports a failure whose cause contains text.

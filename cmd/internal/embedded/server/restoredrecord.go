@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/internal/lease"
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/format/versioned"
 )
 
 // markLeaseRecordsRestored marks each lease record in the data directory of a stopped etcd as restored, so that it is

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/format/versioned"
 )
 
 // A restore must fail if it cannot mark the lease record.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // Main runs the member that the environment describes, and exits the process when it stops.

@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // restoreRevisionBump is added to the revision of a restored snapshot, so that no version of a key is used twice.

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 const (

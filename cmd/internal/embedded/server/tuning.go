@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap/zapcore"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // A member is idle nearly all the time, so its CPU time depends on how often it wakes up, and on how many threads each

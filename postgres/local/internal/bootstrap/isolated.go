@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"

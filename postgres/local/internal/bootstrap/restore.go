@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"

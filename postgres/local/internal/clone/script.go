@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/callbacks/exec"
-	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"

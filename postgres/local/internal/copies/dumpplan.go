@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/internal/sqldump"
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/versioned"
+	"github.com/pgregent/pgregent/internal/format/versioned"
 )
 
 func TestCheckFormat(t *testing.T) {

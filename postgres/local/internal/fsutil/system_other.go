@@ -5,7 +5,7 @@ package fsutil
 import (
 	"os"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // These functions only make the package compile: local.Open fails on this system.

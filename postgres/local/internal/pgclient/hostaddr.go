@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
 // WithHostAddr adds the keyword hostaddr for the host names whose addresses are known, so that libpq does not depend on DNS.

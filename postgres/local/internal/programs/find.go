@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 

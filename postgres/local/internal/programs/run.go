@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // Runner locates and runs the PostgreSQL programs, and runs the user's commands. It is safe for concurrent use.

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 

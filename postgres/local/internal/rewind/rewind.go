@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/startblock"
+	"github.com/pgregent/pgregent/internal/pg/startblock"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/pghba"
+	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )

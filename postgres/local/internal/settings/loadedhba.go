@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/pghba"
+	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"

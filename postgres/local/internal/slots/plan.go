@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/slotname"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/postgres"
 )
 

@@ -16,8 +16,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
-	"github.com/pgregent/pgregent/internal/osproc"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"

@@ -7,7 +7,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

@@ -1,0 +1,115 @@
+package check
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/diagnose/compare"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Members apply a change of the configuration at slightly different times, so a difference is confirmed after a delay.
+const (
+	confirmationDelay   = 750 * time.Millisecond
+	confirmationTimeout = 2 * time.Second
+)
+
+// fetchLeaderComparison returns nil for a member that does not compare itself with the leader.
+func fetchLeaderComparison(ctx context.Context, client *rest.Client, apiURL string) *api.Comparison {
+	comparison, err := client.Comparison(ctx, apiURL)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		return nil
+	case err != nil:
+		return &api.Comparison{Error: err.Error()}
+	case comparison.Member == "": // Its controller provides no profile.
+		return nil
+	case len(comparison.Differences) == 0:
+		return &comparison
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
+	defer cancel()
+	select {
+	case <-ctx.Done():
+	case <-time.After(confirmationDelay):
+		if second, err := client.Comparison(ctx, apiURL); err == nil && second.Error == "" {
+			return &second
+		}
+	}
+	return &comparison
+}
+
+// retryFailedLeaderComparisons spends the remaining time of ctx on the comparisons that should have been possible. A
+// member cannot compare itself while it applies a change, and a busy one may need longer.
+func retryFailedLeaderComparisons(ctx context.Context, client *rest.Client, members []Member, leaderName string) {
+	const maxAttempts = 3
+	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == leaderName })
+	if i < 0 {
+		return
+	}
+	leader := members[i]
+	var wg sync.WaitGroup
+	for i := range members {
+		m := &members[i]
+		wg.Go(func() {
+			for attempt := 0; attempt < maxAttempts && m.comparisonFailedUnexpectedly(leader); attempt++ {
+				select {
+				case <-ctx.Done():
+					return
+				case <-time.After(time.Duration(attempt) * confirmationDelay):
+				}
+				if again := fetchLeaderComparison(ctx, client, m.APIURL); again != nil && again.Error == "" {
+					m.Comparison = again
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// comparisonFailedUnexpectedly reports whether the member's comparison has failed although both servers run and provide
+// a profile.
+func (m Member) comparisonFailedUnexpectedly(leader Member) bool {
+	hasFailedProbe := m.Comparison != nil && m.Comparison.Error != ""
+	bothRun := m.Status.HasPosition && leader.Status.HasPosition
+	return hasFailedProbe && bothRun && leader.Comparison != nil
+}
+
+// withComparisonProblems adds the result of the requested comparison to the problems in the member's status. Those can
+// include the result of an earlier one, which it replaces.
+func (m Member) withComparisonProblems(problems []problem.Problem) []problem.Problem {
+	if m.Comparison == nil || m.Comparison.Member == "" {
+		return problems
+	}
+	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
+		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && compare.IsCommandRequiredForPromotion(p.Subject)
+	})
+	for _, p := range m.Comparison.Differences {
+		// A failed comparison repeats old differences. Those that degrade the member still affect an election.
+		if m.Comparison.Error == "" || p.Code.Degrades() {
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// checkComparisonFailure reports a comparison that failed. That is only a note during a planned operation, if the
+// leader runs Patroni, or if a server is down, which has a finding of its own.
+func (e *evaluation) checkComparisonFailure(m Member) {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	if m.Err != nil || m.Comparison == nil || m.Comparison.Error == "" {
+		return
+	}
+	isPlanned := slices.ContainsFunc(e.Members, func(other Member) bool { return other.agentStatus().Planned.Kind != "" })
+	severity := OK
+	if m.comparisonFailedUnexpectedly(leader) && !isPlanned {
+		severity = Unknown
+	}
+	e.addFinding(severity, codeNotCompared, m.Name, "whether the members differ is unknown: "+m.Comparison.Error,
+		"correct what the error names, and run `pgregent check --timeout 30s`")
+}

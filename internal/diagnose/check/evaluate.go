@@ -1,0 +1,405 @@
+package check
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Options holds the thresholds of a check.
+type Options struct {
+	health.Thresholds
+	// IgnoredCodes lists the codes of findings to leave out.
+	IgnoredCodes []string
+
+	omitSurvival bool // Result.Survival costs a forecast for each machine, and no finding depends on it.
+}
+
+// DefaultOptions returns the default thresholds.
+func DefaultOptions() Options {
+	return Options{Thresholds: health.DefaultThresholds()}
+}
+
+// evaluation holds the inputs of Evaluate and the findings so far.
+type evaluation struct {
+	Facts
+	options      Options
+	clusterState cluster.Cluster // decoded from Snapshot
+	findings     []Finding
+}
+
+// Evaluate returns the verdict for the facts. It reads no clock and performs no I/O.
+func Evaluate(facts Facts, options Options) Result {
+	e := &evaluation{Facts: facts, options: options, clusterState: cluster.FromSnapshot(facts.Snapshot)}
+	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
+		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications, Proxies: e.connectedProxies()}
+
+	e.checkDCS()
+	for _, m := range facts.Members {
+		result.Members = append(result.Members, m.Name)
+		e.checkMember(m)
+		e.checkDataVerification(m)
+	}
+	if len(facts.Snapshot.Items) > 0 {
+		e.checkMissingMembers()
+		e.checkDCSVoters()
+		e.checkPause()
+		e.checkDynamicConfig()
+		e.checkRollingRestart()
+		e.checkSyncStandbys()
+		e.checkPreferredSite()
+		e.checkSiteNames()
+		e.checkMemberDifferences()
+		e.checkProtectedGenerations()
+		e.checkService()
+		result.LeaderSilence = e.longestLeaderSilence()
+		result.Backups = e.checkBackups()
+		if !e.checkUpgradeCutover() {
+			result.Failover = e.checkAvailability() // last, so that its causes are listed before it
+		}
+		if result.Failover != nil && !e.isDCSOutage() {
+			if !options.omitSurvival {
+				result.Survival = forecast.DescribeFaultTolerance(e.Snapshot, e.statuses())
+			}
+			result.Sites = e.checkSites()
+		}
+	}
+	e.suppressPlannedOperationFindings()
+	e.checkProbes()
+	e.checkAnyWALArchived()
+	e.demoteAcknowledgedWarnings()
+
+	for _, f := range e.findings {
+		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
+			result.Findings = append(result.Findings, f)
+		}
+	}
+	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return severityRank(b.Severity) - severityRank(a.Severity) })
+	if len(result.Findings) > 0 {
+		result.Verdict = result.Findings[0].Severity
+	}
+	return result
+}
+
+func (e *evaluation) addFinding(severity Severity, code problem.Code, member, cause, remedy string) {
+	e.findings = append(e.findings,
+		Finding{Code: code, Severity: severity, Member: member, Cause: oneLine(cause), Remedy: oneLine(remedy)})
+}
+
+// respondingMember returns the named member and reports whether it responded.
+func (e *evaluation) respondingMember(name string) (Member, bool) {
+	i := slices.IndexFunc(e.Members, func(m Member) bool { return m.Name == name })
+	if i < 0 {
+		return Member{}, false
+	}
+	return e.Members[i], e.Members[i].Err == nil
+}
+
+// isDCSOutage reports whether neither this host nor any member that responded can read the DCS.
+func (e *evaluation) isDCSOutage() bool {
+	if e.Copy != nil {
+		return e.Copy.Stale
+	}
+	return e.DCSErr != nil && slices.ContainsFunc(e.Members,
+		func(m Member) bool { return m.agentStatus().DCSReadError != "" })
+}
+
+func (e *evaluation) checkDCS() {
+	remedy := e.dcsRemedy()
+	switch {
+	case e.ThroughMembers && e.DCSErr != nil:
+		e.reportNoMemberCanReadDCS(remedy)
+	case e.isDCSOutage():
+		e.addFinding(Critical, problem.DCSUnreachable, "",
+			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
+	case e.Copy != nil:
+		e.addFinding(Warning, problem.DCSUnreachable, "",
+			fmt.Sprintf("this host cannot read the DCS, so the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
+	case e.DCSErr != nil:
+		e.addFinding(Unknown, problem.DCSUnreachable, "",
+			fmt.Sprintf("this host cannot read the DCS, and no member provided a copy: %v", e.DCSErr),
+			remedy+"; or pass the configuration file of a running member with -c")
+	case len(e.Snapshot.Items) == 0:
+		e.addFinding(Unknown, codeClusterNotFound, "", fmt.Sprintf("the DCS has no keys for cluster %q", e.Cluster),
+			"check scope and namespace in the configuration, or start the members")
+	case e.DCSLatency > e.clusterState.Config.RetryTimeout/2 && e.clusterState.Config.RetryTimeout > 0:
+		e.addFinding(Warning, codeDCSSlow, "",
+			fmt.Sprintf("reading the DCS took %v, more than half of retry_timeout (%v), so lease renewals may time out",
+				e.DCSLatency.Round(time.Millisecond), e.clusterState.Config.RetryTimeout),
+			"check the disks, load and network of the DCS servers")
+	}
+}
+
+// reportNoMemberCanReadDCS reports that no member has read the DCS for this host. If none responds at all, nothing
+// is known about the DCS.
+func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
+	switch {
+	case e.isDCSOutage():
+		e.addFinding(Critical, problem.DCSUnreachable, "", e.DCSErr.Error(), remedy)
+	case e.Copy != nil:
+		e.addFinding(Warning, problem.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
+	default:
+		e.addFinding(Unknown, codeCheckFailed, "", fmt.Sprintf("no member provided the state of the cluster: %v", e.DCSErr),
+			"check the members' URLs, their agents and the network")
+	}
+}
+
+// checkMissingMembers reports members that have left the DCS recently. The leader still retains their slots.
+func (e *evaluation) checkMissingMembers() {
+	for _, slot := range e.clusterState.Status.RetainSlots {
+		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
+			e.addFinding(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
+				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove NAME`")
+		}
+	}
+}
+
+// checkDCSVoters reports an embedded DCS that has lost a vote, or that has none to spare.
+func (e *evaluation) checkDCSVoters() {
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
+	for _, name := range voters.Unreachable {
+		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove " + name + "`"
+		if _, responds := e.respondingMember(name); responds {
+			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
+				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"
+		}
+		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
+	}
+	if e.dcsToleratesNoVoterLoss() {
+		e.addFinding(Warning, codeDCSTooFewVoters, "",
+			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
+			"add a member or a witness with `pgregent join`, until three machines vote")
+	}
+}
+
+// dcsToleratesNoVoterLoss reports whether a cluster of several machines has an embedded DCS that needs all its votes.
+func (e *evaluation) dcsToleratesNoVoterLoss() bool {
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
+	return voters.Embedded() && len(voters.Names) < 3 && len(forecast.MemberAndVoterNames(e.Snapshot)) > 1
+}
+
+func (e *evaluation) checkPause() {
+	if e.clusterState.Config.Pause {
+		e.addFinding(Warning, codeClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
+			"run `pgregent resume` when the maintenance is over")
+	}
+}
+
+func (e *evaluation) checkSyncStandbys() {
+	config, standbys := e.clusterState.Config, e.clusterState.Sync.Standbys
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
+	if !ok || config.SynchronousMode == "" || config.StandbyCluster || len(standbys) >= config.SynchronousNodeCount {
+		return
+	}
+	var excluded []string
+	for _, m := range e.Members {
+		if m.Name != leader.Name && m.Status.Tags.NoSync() {
+			excluded = append(excluded, m.Name)
+		}
+	}
+	cause := fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d",
+		config.SynchronousNodeCount, len(standbys))
+	switch {
+	case e.hasProblem(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
+	case len(excluded) > 0:
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name,
+			cause+"; the tag nosync excludes "+abbreviateList(excluded),
+			"remove the tag from a replica's configuration file and reload it, or add a replica")
+	default:
+		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause,
+			"repair or add replicas, or lower synchronous_node_count")
+	}
+}
+
+// checkUpgradeCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is
+// one. The finding remains only if the cutover is overdue, which is an outage like any other; see
+// suppressPlannedOperationFindings.
+func (e *evaluation) checkUpgradeCutover() bool {
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
+	if !ok || !e.clusterState.InUpgradeCutover() {
+		return false
+	}
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NotStreaming })
+	e.addFinding(Critical, codeUpgradeCutover, leader.Name,
+		fmt.Sprintf("the upgrade to PostgreSQL %d is in its cutover, so writes wait and the replicas do not stream",
+			e.clusterState.Upgrade.To),
+		"wait; `pgregent list` shows the predicted outage, and `pgregent upgrade --cancel` returns to the old version")
+	return true
+}
+
+// checkAvailability reports whether the cluster accepts writes now and whether it would after a failure of the leader.
+// It returns the forecast for that failure, or nil if a member withholds its status.
+func (e *evaluation) checkAvailability() *Failover {
+	if slices.ContainsFunc(e.Members, func(m Member) bool { return errors.Is(m.Err, rest.ErrNoStatus) }) {
+		return nil
+	}
+	leader := e.clusterState.Leader.Name
+	predicted := e.forecast(leader)
+	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
+		OutageSeconds: predicted.Outage.Seconds(), MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
+		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
+		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions}
+	if failover.Possible && e.clusterState.Config.StandbyCluster {
+		failover.Obstacle = "" // a standby cluster never accepts writes
+	}
+	if leader == "" {
+		e.reportNoLeader(predicted)
+		return failover
+	}
+	e.checkLeaderCanCommit()
+
+	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag; " +
+		"`pgregent explain` shows what each one needs"
+	switch {
+	case e.clusterState.Config.Pause:
+		failover = &Failover{Obstacle: "the cluster is paused"}
+	case e.clusterState.Config.ManualFailover:
+		failover = &Failover{Obstacle: "failover is manual"}
+		e.addFinding(Warning, codeFailoverManual, "", "automatic failover is off because failover is manual",
+			"set failover to automatic"+e.orAcknowledge(codeFailoverManual))
+	case e.isDCSOutage():
+		failover = &Failover{Obstacle: "the DCS is unreachable"}
+	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
+		failover = &Failover{Obstacle: "the cluster has only one member"}
+		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
+	case !failover.Possible && e.dcsToleratesNoVoterLoss(): // checkDCSVoters has reported it.
+	case !failover.Possible:
+		remedy := addReplica
+		if len(e.findings) > 0 {
+			remedy = "resolve the other findings first; if this one remains, " + addReplica
+		}
+		e.addFinding(Critical, codeFailoverImpossible, "",
+			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy))
+	case failover.Obstacle != "":
+		remedy := "add a replica that can be a synchronous standby"
+		if mode := e.clusterState.Config.SynchronousCrossSite; mode.WithFallbackToOtherSites() != mode {
+			remedy += ", or set synchronous_cross_site to " + string(mode.WithFallbackToOtherSites())
+		}
+		e.addFinding(Warning, codeFailoverBlocksWrites, "",
+			fmt.Sprintf("%s would take over if %s failed, but: %s", predicted.Leader, leader, predicted.Why),
+			cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
+	}
+	for _, name := range failover.HeldStandbys {
+		e.reportReplayDelayedStandby(name)
+	}
+	return failover
+}
+
+// checkDynamicConfig notes the settings that do not have the effect that they suggest. Many of them are harmless remains of Patroni.
+func (e *evaluation) checkDynamicConfig() {
+	for _, warning := range e.clusterState.Config.Warnings {
+		e.addFinding(OK, codeSettingQuestionable, "", warning, "correct or remove the setting with `pgregent edit-config`")
+	}
+}
+
+// reportReplayDelayedStandby reports a standby that looks like a spare synchronous standby, but would be none after a
+// failover.
+func (e *evaluation) reportReplayDelayedStandby(name string) {
+	m, _ := e.clusterState.Member(name)
+	cause := "its WAL replay is paused"
+	if !m.ReplayPaused {
+		cause = fmt.Sprintf("its recovery_min_apply_delay is %v", m.ApplyDelay)
+	}
+	e.addFinding(Warning, codeStandbyCannotFollow, name,
+		cause+", and a standby follows a new leader only after it has replayed its WAL; until then, the new leader would "+
+			"lack a synchronous standby",
+		forecast.ResumeReplayRemedy(m)+", or add a replica, or give it the tag nosync if commits are not to rely on it")
+}
+
+// forecast predicts the cluster's state after the failure of a member. With an empty name, nothing more fails.
+func (e *evaluation) forecast(failed string) health.Forecast {
+	var lost []string
+	if _, ok := e.clusterState.Member(failed); ok { // a member without a key counts as failed anyway
+		lost = append(lost, failed)
+	}
+	if e.isDCSOutage() {
+		lost = append(lost, health.LostDCS)
+	}
+	f, _ := forecast.WhatIf(e.Snapshot, e.statuses(), lost...) // it fails only for a name that is not a member
+	return f
+}
+
+// statuses returns the members' statuses as input to a forecast.
+func (e *evaluation) statuses() []rest.PollResult {
+	var statuses []rest.PollResult
+	for _, m := range e.Members {
+		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
+		if m.Err == nil && m.Status.Pgregent != nil { // The comparison and the diagnostics are newer than the status.
+			agent := *m.Status.Pgregent
+			agent.ProblemDetails = e.problemsOf(m)
+			if sample := m.Diagnostics.Indicators; sample != nil {
+				agent.Subscriptions = sample.Subscriptions
+			}
+			status.Status.Pgregent = &agent
+		}
+		statuses = append(statuses, status.WithProbes(m.Probes))
+	}
+	return statuses
+}
+
+// statusWithConfirmedLSN returns a member's status with its position advanced to the one that the leader has seen it
+// confirm. Members observe PostgreSQL at different moments. Under load, an older observation would make a replica
+// appear to lag by more than maximum_lag_on_failover.
+func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
+	status := m.Status
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	lag, streams := leader.standbyLag(m)
+	if end := leader.Status.Location; streams && status.HasPosition && uint64(end) >= lag.FlushBytes {
+		status.Received = max(status.Received, end-wal.LSN(lag.FlushBytes))
+		// Otherwise the WAL since the member's observation would count as a replay backlog.
+		if behind := wal.LSN(max(lag.FlushBytes, lag.ReplayBytes)); status.Replayed != 0 && end >= behind {
+			status.Replayed = max(status.Replayed, end-behind)
+		}
+	}
+	return status
+}
+
+func (e *evaluation) reportNoLeader(f health.Forecast) {
+	if f.Leader != "" {
+		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
+			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
+				f.DescribeOutage(), f.DescribeLeader()))
+		return
+	}
+	// The forecast includes each member's reason.
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NoLeader })
+	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
+		forecastRemedyOr(f, "start the members that are down; `pgregent explain` shows what each one needs"))
+}
+
+// checkLeaderCanCommit reports a leader that responds but cannot commit.
+func (e *evaluation) checkLeaderCanCommit() {
+	leader, ok := e.respondingMember(e.clusterState.Leader.Name)
+	if !ok || e.clusterState.Config.StandbyCluster {
+		return
+	}
+	if !leader.agentStatus().Writable && !leader.runsAsPrimary() {
+		e.addFinding(Critical, codeLeaderNotWritable, leader.Name,
+			"the leader does not accept writes: "+leader.describeState(),
+			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
+		return
+	}
+	if e.hasProblem(leader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable) {
+		return
+	}
+	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
+		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why,
+			forecastRemedyOr(forecast, "start a synchronous standby"))
+	}
+}
+
+// forecastRemedyOr lists the changes that would restore writes according to a forecast.
+func forecastRemedyOr(f health.Forecast, otherwise string) string {
+	return cmp.Or(strings.Join(f.Remedies, "; or "), otherwise)
+}

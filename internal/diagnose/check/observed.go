@@ -1,0 +1,83 @@
+package check
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+)
+
+// DiagnosticsClient is the part of rest.Client that EvaluateObservation uses.
+type DiagnosticsClient interface {
+	ObservedDiagnostics(ctx context.Context, apiURL string) (rest.Diagnostics, error)
+}
+
+// observedTimeout limits a request that a member serves from memory.
+const observedTimeout = 2 * time.Second
+
+// EvaluateObservation returns the verdict that the metrics, the status page, list and explain show. It applies the
+// rules of Evaluate, with the default thresholds, to what the agents have already observed, so it causes no work in
+// PostgreSQL or the DCS. If client is nil, the disks, slots and certificates of other members are not checked.
+func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) health.Verdict {
+	options := DefaultOptions()
+	options.omitSurvival = true
+	return verdictOf(Evaluate(collectDiagnostics(ctx, client, o), options))
+}
+
+func verdictOf(r Result) health.Verdict {
+	isNote := func(f Finding) bool { return f.Severity == OK }
+	v := health.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups,
+		Proxies: r.Proxies}
+	if r.Failover != nil {
+		v.FailoverPossible = &r.Failover.Possible
+	}
+	return v
+}
+
+// collectDiagnostics completes an observation with the diagnostics of the members that responded.
+func collectDiagnostics(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) Facts {
+	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
+	defer cancel()
+	facts := Facts{Cluster: o.Scope, At: o.At, Snapshot: o.Snapshot, DCSErr: o.DCSErr, Members: make([]Member, len(o.Statuses))}
+	urls := map[string]string{}
+	state := cluster.FromSnapshot(o.Snapshot)
+	for _, m := range state.KnownMembers(true) {
+		urls[m.Name] = m.APIURL
+	}
+	var wg sync.WaitGroup
+	for i, s := range o.Statuses {
+		facts.Members[i] = Member{Name: s.Member, APIURL: urls[s.Member], Status: s.Status, Err: s.Err}
+		switch m := &facts.Members[i]; {
+		case m.Err != nil:
+		case o.Observer != nil && m.Name == o.Observer.Name:
+			// A member behind a proxy may be unable to reach its own API, so only the others judge its access control.
+			m.APIURL = ""
+			m.Diagnostics = rest.NewDiagnostics(o.Observer)
+		case client == nil || m.Status.Pgregent == nil:
+			m.DiagnosticsErr = rest.ErrNoDiagnostics
+		default:
+			wg.Go(func() { m.Diagnostics, m.DiagnosticsErr = client.ObservedDiagnostics(ctx, m.APIURL) })
+		}
+	}
+	wg.Wait()
+	for i, m := range facts.Members {
+		facts.Members[i].Probes.Results = m.Diagnostics.FailedProbes
+	}
+	slices.SortFunc(facts.Members, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
+
+	if o.DCSErr != nil && o.Observer != nil {
+		// As in Collect, it is not an outage of the DCS if another member can still read it.
+		readsDCS := func(m Member) bool {
+			isOtherAgent := m.Name != o.Observer.Name && m.Status.Pgregent != nil
+			return isOtherAgent && m.agentStatus().DCSReadError == ""
+		}
+		facts.Copy = &rest.DCSSnapshot{By: o.Observer.Name, Stale: !slices.ContainsFunc(facts.Members, readsDCS)}
+	}
+	return facts
+}

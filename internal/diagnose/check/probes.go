@@ -1,0 +1,281 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// failedProbeGroup holds the probes that ended with the same error, which is reported once.
+type failedProbeGroup struct {
+	postgres.ProbeResult // without a target
+	members, targets     []string
+}
+
+// checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.
+func (e *evaluation) checkProbes() {
+	var groups []failedProbeGroup
+	for _, m := range e.Members {
+		e.checkProbesRan(m)
+		e.checkComparisonFailure(m)
+		for _, r := range m.Probes.Results {
+			if r.Outcome == postgres.ProbePassed || e.isProbeFailureExplained(m, r) {
+				continue
+			}
+			target := r.Target
+			r.Target = ""
+			i := slices.IndexFunc(groups, func(g failedProbeGroup) bool { return g.ProbeResult == r })
+			if i < 0 {
+				i = len(groups)
+				groups = append(groups, failedProbeGroup{ProbeResult: r})
+			}
+			groups[i].members = appendUnique(groups[i].members, m.Name)
+			groups[i].targets = appendUnique(groups[i].targets, target)
+		}
+	}
+	for _, g := range groups {
+		e.reportFailedProbes(g)
+	}
+}
+
+func appendUnique(list []string, item string) []string {
+	if item == "" || slices.Contains(list, item) {
+		return list
+	}
+	return append(list, item)
+}
+
+// checkProbesRan reports a member that did not run its probes.
+func (e *evaluation) checkProbesRan(m Member) {
+	const cause = "its commits, logins and connections were not tested: "
+	switch {
+	case m.ProbesErr == nil:
+	case errors.Is(m.ProbesErr, errors.ErrUnsupported):
+		e.addFinding(OK, codeNotTested, m.Name, cause+"it runs Patroni", "upgrade the member")
+	case m.DiagnosticsErr == nil:
+		e.addFinding(Unknown, codeNotTested, m.Name, cause+m.ProbesErr.Error(), "run `pgregent check --timeout 30s`")
+	}
+}
+
+// isProbeFailureExplained reports whether another finding already covers a probe that did not pass.
+func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) bool {
+	target, responds := e.respondingMember(r.Target)
+	switch r.Kind {
+	case api.ProbeState:
+		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
+	case api.ProbeGuard:
+		return e.hasProblem(m, problem.PromotionBlocked)
+	case api.ProbeAPI:
+		return !responds
+	case api.ProbeDCSPeer:
+		isDown := target.Err != nil || slices.Contains(forecast.EmbeddedDCSVoters(e.Snapshot).Unreachable, r.Target)
+		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
+	case postgres.ProbeReplication, postgres.ProbeRewind:
+		isDown := !responds || !target.Status.HasPosition || target.refusesAllLogins()
+		return isDown || e.isInPlannedOutage(r.Target)
+	case postgres.ProbeStart:
+		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInPlannedOutage(m.Name) ||
+			m.hasFailedProbe(postgres.ProbeConfigFiles, api.ProbeState)
+	case postgres.ProbePermissions:
+		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInPlannedOutage(m.Name)
+	case postgres.ProbeWritable:
+		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
+	}
+	concernsEverySession := r.Kind == postgres.ProbeLanguage || r.Kind == postgres.ProbeLogin && r.Target == ""
+	if concernsEverySession && e.hasProblem(m, problem.NewSessionsFail) {
+		return true
+	}
+	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
+	isKnownDown := hasAlarm && !m.Status.HasPosition
+	return e.isInPlannedOutage(m.Name) || isKnownDown && !m.agentStatus().Writable
+}
+
+// hasFailedProbe reports whether one of the member's probes of these kinds has failed.
+func (m Member) hasFailedProbe(kinds ...postgres.ProbeKind) bool {
+	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
+		return r.Outcome == postgres.ProbeFailed && slices.Contains(kinds, r.Kind)
+	})
+}
+
+func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
+	slices.Sort(g.targets)
+	targets := abbreviateList(g.targets)
+	severity := Critical
+	var code problem.Code
+	var attempt string
+	verb := " failed: "
+	switch g.Kind {
+	case postgres.ProbeCommit:
+		code = codeCommitFailed
+		attempt = "a commit"
+	case postgres.ProbeWritable:
+		code = codeDatabaseReadOnly
+		attempt = "a write in database " + targets
+	case postgres.ProbeLogin:
+		code = codeDatabaseUnavailable
+		attempt = "a new session"
+		if targets != "" {
+			attempt += " in database " + targets
+		}
+		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
+			severity = Warning
+		}
+	case postgres.ProbeLocks:
+		severity = Warning
+		code = codeLockHeld
+		attempt = "access to the tables in database " + targets
+		verb = " is blocked: "
+	case postgres.ProbeLogged:
+		severity = Warning
+		code = codeUnloggedTables
+		attempt = "the replication of database " + targets
+		verb = " is incomplete: "
+		if g.Outcome == postgres.ProbeFailed {
+			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
+		}
+	case postgres.ProbeConfigFiles:
+		severity = Warning
+		code = codeConfigFileInvalid
+		attempt = "a reload or restart of PostgreSQL"
+		verb = " would fail: "
+	case postgres.ProbeStart:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a dry run of the next start of PostgreSQL"
+	case postgres.ProbeSocket:
+		severity = Warning
+		code = codeDatabaseUnavailable
+		attempt = "a connection through the Unix socket"
+		verb = " would fail: "
+	case postgres.ProbeLanguage:
+		severity = Warning
+		code = codeDatabaseUnavailable
+		attempt = "PL/pgSQL, without which a failover waits for the lease to expire,"
+	case postgres.ProbeLockFile:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a reload or promotion"
+		verb = " would fail: "
+	case postgres.ProbeWAL:
+		severity = Warning
+		code = codeRestartWouldFail
+		attempt = "a promotion or crash recovery"
+		verb = " would fail: "
+	case postgres.ProbeProcesses:
+		severity = Warning
+		code = codeProcessSuspended
+		attempt = "a part of PostgreSQL"
+		verb = " is not running: "
+	case api.ProbeGuard:
+		severity = Warning
+		code = codeProcessSuspended
+		attempt = "a request to the guard, which starts and promotes PostgreSQL,"
+	case postgres.ProbePermissions:
+		severity = Warning
+		code = codePathUnwritable
+		attempt = "access to PostgreSQL's files"
+		verb = " would fail: "
+	case api.ProbeState:
+		code = codeStateNotWritable
+		attempt = "a write to the state directory"
+	case postgres.ProbeReplication:
+		severity = Warning
+		code = codeReplicationFailed
+		attempt = "a replication connection to " + targets
+		e.dropDuplicatePasswordFindings(g)
+	case postgres.ProbeRewind:
+		severity = Warning
+		code = codeRewindImpossible
+		attempt = "pg_rewind from " + targets
+		verb = " would fail: "
+	case api.ProbeAPI:
+		severity = Warning
+		code = codeLinkBroken
+		attempt = "a request to the REST API of " + targets
+	case api.ProbeDCSPeer:
+		severity = Warning
+		code = codeLinkBroken
+		attempt = "a connection to the embedded DCS on " + targets
+	case api.ProbeRoute:
+		code = codeRouteBroken
+		attempt = "the route to the primary through " + targets
+	default: // The member runs a later version.
+		severity = Unknown
+		code = codeNotTested
+		attempt = fmt.Sprintf("the probe %q", g.Kind)
+	}
+	cause := attempt + verb + g.Error
+	if g.Outcome != postgres.ProbeFailed {
+		severity = Unknown
+		code = codeNotTested
+		cause = attempt + " was not tested: " + g.Error
+	}
+	if g.Outcome == postgres.ProbeSkipped {
+		severity = OK
+	}
+	if i := slices.IndexFunc(e.findings, reportsBlockedCommits); i >= 0 && code == codeCommitFailed {
+		e.findings[i].Cause += "; " + oneLine(cause) // That finding has the more specific remedy.
+		return
+	}
+	for _, member := range g.members {
+		e.addFinding(severity, code, member, cause, g.Remedy)
+	}
+}
+
+func reportsBlockedCommits(f Finding) bool {
+	return slices.Contains([]problem.Code{problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.SyncStandbyNamesUnmet}, f.Code)
+}
+
+// dropDuplicatePasswordFindings removes the members' own reports of a rejected replication password, which a probe has
+// just reproduced.
+func (e *evaluation) dropDuplicatePasswordFindings(g failedProbeGroup) {
+	const invalidPassword = "28P01"
+	if g.SQLState != invalidPassword {
+		return
+	}
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool {
+		m, _ := e.respondingMember(f.Member)
+		isCovered := slices.Contains(g.members, f.Member) || !m.Status.HasPosition
+		return isCovered && slices.ContainsFunc(e.problemsOf(m), func(p problem.Problem) bool {
+			isRejection := p.Code == problem.PasswordRejected && strings.HasPrefix(p.Subject, "replication")
+			isRefusal := p.Code == problem.ReplicationRefused && strings.Contains(p.Cause, invalidPassword)
+			return (isRejection || isRefusal) && oneLine(p.Cause) == f.Cause
+		})
+	})
+}
+
+// checkAnyWALArchived notes a primary that is not known to have archived any WAL.
+func (e *evaluation) checkAnyWALArchived() {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	switch inspection := leader.Diagnostics.Inspection; {
+	case inspection == nil, leader.Probes.Member == "", leader.Status.InRecovery:
+	case inspection.Archiver == nil && leader.Diagnostics.Backups != nil: // checkBackups has reported it.
+	case inspection.Archiver == nil:
+		e.addFinding(OK, codeNotArchived, leader.Name, "archive_mode is off, so no WAL is archived for point-in-time recovery",
+			"set up backups and a WAL archive; replicas do not protect against a mistaken DELETE or DROP")
+	case inspection.Archiver.Archived == 0 && e.backupStatus().Repository == "":
+		e.addFinding(OK, codeNotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
+			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
+	}
+}
+
+// refusesAllLogins reports whether the member's own probe has found that no database accepts a login.
+func (m Member) refusesAllLogins() bool {
+	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
+		return r.Kind == postgres.ProbeLogin && r.Target == "" && r.Outcome == postgres.ProbeFailed
+	})
+}
+
+// unreachableMembers returns the members that m cannot reach, according to its probes or else to its last poll.
+func (m Member) unreachableMembers() []string {
+	if m.Probes.Member == "" {
+		return m.agentStatus().Unreachable
+	}
+	return m.Probes.UnreachableMembers()
+}

@@ -1,0 +1,238 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// checkDiagnostics examines a member's slots, archiver, disks, certificates and API.
+func (e *evaluation) checkDiagnostics(m Member) {
+	switch {
+	case errors.Is(m.DiagnosticsErr, rest.ErrNoDiagnostics):
+		e.addFinding(OK, codeDiagnosticsUnavailable, m.Name,
+			"the member runs Patroni, so its slots, archiving, disks and certificates were not checked",
+			"upgrade the member")
+		return
+	case m.DiagnosticsErr != nil:
+		e.addFinding(Unknown, codeDiagnosticsUnavailable, m.Name,
+			fmt.Sprintf("its slots, archiving, disks and certificates were not checked: %v", m.DiagnosticsErr),
+			"give ctl.authentication a user with the role read; after a timeout, raise --timeout")
+		return
+	case m.Diagnostics.InspectionError != "":
+		e.addFinding(Warning, codeDiagnosticsUnavailable, m.Name,
+			"its archiving, extensions and collations were not checked: "+m.Diagnostics.InspectionError,
+			"check that PostgreSQL accepts another superuser connection and is not overloaded")
+	}
+	e.checkSlots(m)
+	e.checkSlotLimit(m)
+	e.checkSlotConsumers(m)
+	e.checkArchiver(m)
+	e.checkDisks(m)
+	e.checkIndicators(m)
+	e.checkRecentCrash(m)
+	e.checkCertificates(m)
+	e.checkAPISecurity(m)
+}
+
+func (e *evaluation) checkSlots(m Member) {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	for _, slot := range m.Diagnostics.Slots {
+		// A replica's copy of a slot follows the leader's, so one finding is enough.
+		reportedOnLeader := m.Name != leader.Name && slices.ContainsFunc(leader.Diagnostics.Slots, func(s rest.SlotUsage) bool {
+			return s.Name == slot.Name && (s.WALStatus == "lost" || s.RetainedBytes > e.options.MaxRetainedWAL)
+		})
+		// A replica's copy has no consumer of its own. Without the leader's slot, nothing is known about the real one.
+		_, permanent := e.clusterState.Config.Slots[slot.Name]
+		isCopy := m.Name != e.clusterState.Leader.Name && permanent && !slot.Active
+		switch {
+		case reportedOnLeader:
+		case slot.WALStatus == "lost":
+			e.addFinding(Warning, codeSlotInvalidated, m.Name,
+				fmt.Sprintf("replication slot %q is invalidated, so its consumer cannot resume", slot.Name),
+				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size"+e.idleSlotAdvice(m, slot))
+		case slot.RetainedBytes <= e.options.MaxRetainedWAL:
+		case isCopy && !leader.Status.HasPosition:
+		case isCopy:
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+				fmt.Sprintf("the copy of replication slot %q is behind the leader's and retains %s of WAL", slot.Name,
+					humanize.Bytes(slot.RetainedBytes)),
+				"if this persists, look for errors about the slot in the logs of the agent and of PostgreSQL")
+		case slot.Active:
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, humanize.Bytes(slot.RetainedBytes)),
+				"find out why the consumer is slow; max_slot_wal_keep_size limits what a slot retains")
+		default:
+			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, humanize.Bytes(slot.RetainedBytes)),
+				e.inactiveSlotRemedy(slot.Name))
+		}
+	}
+}
+
+// idleSlotAdvice returns the end of a remedy for a permanent slot to which no consumer is connected, and "" for other slots.
+// Only the leader's slot shows that, because the copies on replicas are always inactive.
+func (e *evaluation) idleSlotAdvice(m Member, slot rest.SlotUsage) string {
+	_, permanent := e.clusterState.Config.Slots[slot.Name]
+	isIdle := m.Name == e.clusterState.Leader.Name && !slot.Active
+	if !permanent || !isIdle {
+		return ""
+	}
+	return "; if the slot is no longer needed, remove it with " + slotname.RemovalCommand(slot.Name)
+}
+
+func (e *evaluation) inactiveSlotRemedy(slot string) string {
+	if _, permanent := e.clusterState.Config.Slots[slot]; permanent {
+		return "start its consumer, or remove the slot with " + slotname.RemovalCommand(slot)
+	}
+	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot })
+	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {
+		return "start or repair the member that the slot belongs to"
+	}
+	return fmt.Sprintf("start its consumer, or run `SELECT pg_drop_replication_slot('%s')`", slot)
+}
+
+func (e *evaluation) checkArchiver(m Member) {
+	inspection := m.Diagnostics.Inspection
+	if inspection == nil || inspection.Archiver == nil || inspection.Archiver.Pending == 0 {
+		return
+	}
+	archiver := inspection.Archiver
+	maxDelay := e.options.MaxArchiveDelay
+	if s := e.backupStatus(); s.TakenOver || s.RepositoryError != "" || e.hasProblem(m, problem.RestoreCommandHangs) {
+		maxDelay = min(maxDelay, minWALRateInterval) // The archive is known to be unavailable, and not merely slow.
+	}
+	// pg_stat_archiver does not count every failure: the archiver exits if the shell cannot find the command.
+	switch waited := e.At.Sub(archiver.PendingSince); {
+	case archiver.FailedFile != "":
+		e.addFinding(Warning, problem.ArchiveFailing, m.Name,
+			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
+				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
+			e.archiveRemedy("correct archive_command or its destination; the member's PostgreSQL log has the command's error"))
+	case waited > maxDelay:
+		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
+			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
+				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
+			e.archiveRemedy("check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log"))
+	case archiver.Pending >= archiveBacklogFiles && waited > archiveBacklogAge:
+		e.addFinding(Warning, codeArchiveBehind, m.Name,
+			fmt.Sprintf("WAL is written faster than it is archived, so the last %v cannot be restored yet (files waiting: %d)",
+				waited.Round(time.Second), archiver.Pending),
+			e.archiveRemedy("speed up archive_command or its destination, or write less"))
+	}
+}
+
+// The archiver has fallen behind if this many files wait, and the oldest has waited for this long. A short burst is normal.
+const (
+	archiveBacklogFiles = 64
+	archiveBacklogAge   = time.Minute
+)
+
+// archiveRemedy returns the remedy for a finding about the archiver. With backups enabled, pgregent owns archive_command.
+func (e *evaluation) archiveRemedy(unmanaged string) string {
+	switch s := e.backupStatus(); {
+	case s.Repository == "":
+		return unmanaged
+	case s.RepositoryError != "" || s.TakenOver || s.ReadOnly:
+		return "follow the remedy of the finding about the repository; archiving then resumes by itself"
+	}
+	return "`pgregent backup list` shows whether the repository has a fault, and the member's PostgreSQL log has any error; if it is " +
+		"only slow, run `pgregent backup enable --option process-max=8`"
+}
+
+// minWALRateInterval is the shortest time from which the WAL rate is extrapolated.
+const minWALRateInterval = 10 * time.Second
+
+// describeTimeUntilWALIsFull returns a clause that says how long a primary can go on if archiving makes no more progress, or
+// "" if that is unknown. waited is the time since the oldest pending segment was completed. All later WAL was written in that
+// time, which gives the rate, including the unused ends of segments that archive_timeout has closed.
+func (m Member) describeTimeUntilWALIsFull(waited time.Duration) string {
+	archived, segmentSize, disks := m.agentStatus().Archived, m.Diagnostics.WALSegmentSize, m.Diagnostics.Disks
+	if archived == 0 || segmentSize == 0 || len(disks) == 0 {
+		return ""
+	}
+	disk := disks[max(0, slices.IndexFunc(disks, func(d postgres.Disk) bool { return d.Name == "wal" }))]
+	free := disk.Free - min(disk.Need, disk.Free)
+	written := float64(m.Status.Location) - float64(archived) - float64(segmentSize)
+	if waited < minWALRateInterval {
+		return fmt.Sprintf("; pg_wal has %s free, and it is too early to tell how fast it fills", humanize.Bytes(free))
+	}
+	rate := written / waited.Seconds()
+	const year = 365 * 24 * time.Hour
+	if float64(free) > rate*year.Seconds() {
+		return fmt.Sprintf("; pg_wal has %s free, and almost no WAL is being written", humanize.Bytes(free))
+	}
+	left := time.Duration(float64(free) / max(rate, 1) * float64(time.Second))
+	return fmt.Sprintf("; unless archiving resumes, pg_wal is full in about %s (%s free, %s of WAL per minute)",
+		humanize.Duration(left), humanize.Bytes(free), humanize.Bytes(uint64(max(rate, 0)*60)))
+}
+
+// ampleFreeInodes is the number of free inodes that is enough on a file system of any size.
+const ampleFreeInodes = 1_000_000
+
+func (e *evaluation) checkDisks(m Member) {
+	if e.hasProblem(m, problem.DiskFull) {
+		return
+	}
+	for _, disk := range m.Diagnostics.Disks {
+		if disk.Free < disk.Size/100*e.options.MinFreePercent && disk.Free < e.options.MinFreeBytes {
+			e.addFinding(Warning, codeDiskLow, m.Name,
+				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, humanize.Bytes(disk.Free), humanize.Bytes(disk.Size)),
+				"free or add space; never delete files from pg_wal by hand")
+		}
+		if disk.FreeInodes < min(disk.Inodes/100*e.options.MinFreePercent, ampleFreeInodes) {
+			e.addFinding(Warning, codeDiskLow, m.Name,
+				fmt.Sprintf("the file system of %s has %d inodes free of %d", disk.Path, disk.FreeInodes, disk.Inodes),
+				"remove small files, such as old logs, or grow the file system; PostgreSQL exits if it cannot create a file")
+		}
+	}
+}
+
+func (e *evaluation) checkCertificates(m Member) {
+	const remedy = "renew the certificate, then run `pgregent reload`"
+	for _, setting := range slices.Sorted(maps.Keys(m.Diagnostics.CertificateExpiry)) {
+		expiry := m.Diagnostics.CertificateExpiry[setting]
+		date := expiry.UTC().Format("2006-01-02 15:04 MST")
+		switch left := expiry.Sub(e.At); {
+		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problem.CertificateExpired):
+		case left <= 0:
+			e.addFinding(Critical, problem.CertificateExpired, m.Name,
+				fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
+		case left < e.options.MinCertificateValidity:
+			e.addFinding(Warning, codeCertificateExpiring, m.Name,
+				fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
+		}
+	}
+}
+
+func (e *evaluation) checkAPISecurity(m Member) {
+	u, err := url.Parse(m.APIURL)
+	if hasAddress := err == nil && u.Host != ""; !hasAddress || isLoopback(u.Hostname()) {
+		return
+	}
+	switch {
+	case !m.Diagnostics.Authentication && e.hasProblem(m, problem.InsecureConfig): // the daemon reports it itself
+	case !m.Diagnostics.Authentication:
+		e.addFinding(Warning, codeAPIUnauthenticated, m.Name,
+			"the REST API has no access control, so anyone who can reach it controls the cluster",
+			"set restapi.authentication on all members")
+	case u.Scheme != "https":
+		e.addFinding(OK, codeAPIUnencrypted, m.Name, "the REST API does not use TLS, so passwords cross the network in clear text",
+			"set restapi.certfile and restapi.keyfile on all members, unless the network is trusted")
+	}
+}
+
+func isLoopback(host string) bool {
+	addr, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && addr.IsLoopback()
+}

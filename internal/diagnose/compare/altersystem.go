@@ -1,0 +1,76 @@
+package compare
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// AlterSystemConflicts returns the parameters on which ALTER SYSTEM and the member's configuration disagree.
+func AlterSystemConflicts(m Member) (found []problem.Problem) {
+	for _, name := range m.settingNames() {
+		s := m.Settings[name]
+		if !s.Conflict {
+			continue
+		}
+		cause := "ALTER SYSTEM overrides the value of " + name + " in postgresql.parameters"
+		remedy := alterSystemResetRemedy(m.Name, name)
+		if s.Source == postgres.SettingFromCommandLine {
+			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"
+		}
+		if _, isClusterWide := postgres.ProtectedParameter(name); isClusterWide {
+			remedy += "; if you need another value, run " + editConfigCommand(name, "VALUE")
+		}
+		found = append(found, problem.Problem{Code: problem.AlterSystemConflict, Subject: name, Cause: cause, Remedy: remedy})
+	}
+	return found
+}
+
+// PendingAlterSystem describes the leader's pending changes that come from ALTER SYSTEM, and how to make them on all members.
+// A rolling restart would apply them only to a server that is a standby afterward. Both results are empty if there are none.
+func PendingAlterSystem(key cluster.Member, profile postgres.Profile) (cause, remedy string) {
+	var names, commands []string
+	for _, name := range (Member{Profile: profile}).settingNames() {
+		change, isPending := key.PendingRestartReason[name]
+		if s := profile.Settings[name]; isPending && s.Altered && s.Source != postgres.SettingFromCommandLine {
+			names = append(names, name)
+			commands = append(commands, editConfigCommand(name, change.New))
+		}
+	}
+	if len(names) == 0 {
+		return "", ""
+	}
+	return fmt.Sprintf("ALTER SYSTEM, which affects only %s, has set %s", key.Name, strings.Join(names, ", ")),
+		"to change all members, first run " + strings.Join(commands, " and ") + "; " + alterSystemResetRemedy(key.Name, names...)
+}
+
+func alterSystemResetRemedy(member string, parameters ...string) string {
+	return fmt.Sprintf("on %s, run `ALTER SYSTEM RESET %s` and `SELECT pg_reload_conf()`", member,
+		strings.Join(parameters, "`, `ALTER SYSTEM RESET "))
+}
+
+// plainValuePattern matches the values that need quotes neither in the shell nor in YAML.
+var plainValuePattern = regexp.MustCompile(`^-?[\w/][\w.,/-]*$`)
+
+// editConfigCommand returns the shell command, in backquotes, that sets a parameter on all members.
+func editConfigCommand(name, value string) string {
+	command := "pgregent edit-config"
+	if dynconfig.SettingRunsCode([]string{"postgresql", "parameters", name}) {
+		command += " --protected"
+	}
+	assignment := name + "=" + value
+	switch {
+	case strings.Contains(value, redact.Placeholder):
+		assignment = name + "=VALUE"
+	case !plainValuePattern.MatchString(value):
+		assignment = "'" + name + "=" + strings.ReplaceAll(strconv.Quote(value), "'", `'\''`) + "'"
+	}
+	return "`" + command + " -p " + assignment + "`"
+}

@@ -1,0 +1,174 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+)
+
+// remedyRestoreDCS is the remedy for a DCS outage.
+const remedyRestoreDCS = "restore the DCS"
+
+// disconnectTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
+const disconnectTime = 400 * time.Millisecond
+
+// revocationTime returns the time from the leader's failure until the standbys have disconnected from it.
+func (w *simulation) revocationTime() time.Duration {
+	return w.policyConfig.Dynamic.LeaderSilenceTolerance + disconnectTime
+}
+
+// revokeLeaseEarly simulates an early failover: enough synchronous standbys disconnect from the failed leader that its
+// lease can be acquired before it expires (rule R15).
+func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
+	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
+	if s.lease.SetHolderRevoked(false); v.Now < w.revocationTime() || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
+		slices.ContainsFunc(w.survivors, lost) {
+		return
+	}
+	if w.isIsolated(*v) {
+		return
+	}
+	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
+	for i := range v.Peers {
+		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
+	}
+	if s.canSkipLeaseExpiry = policy.LeaseRevokedBySyncStandbys(*v, w.policyConfig); s.canSkipLeaseExpiry {
+		s.lease.SetHolderRevoked(true)
+		t := s.lease.CheckAcquire(v.Now, false)
+		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
+	}
+}
+
+// disconnectFromExpiredHolder simulates that the synchronous standbys disconnect from a holder whose lease has expired.
+// They must do so before its lease is acquired, so that it can acknowledge no more commits (rule R15).
+func (w *simulation) disconnectFromExpiredHolder(v *policy.View) {
+	if v.Now < v.Lease.TTL || !policy.SyncStandbysMustDisconnect(*v, w.policyConfig) {
+		return
+	}
+	v.Server.Disconnected = true
+	for i := range v.Peers {
+		v.Peers[i].Disconnected = v.Peers[i].Reachable
+	}
+}
+
+// isIsolated evaluates policy.IsIsolated with the member keys that outlive the failed leader's key, because an early
+// failover cannot begin after that key has expired. The key of a member that failed before the leader expires first,
+// within a ttl.
+func (w *simulation) isIsolated(v policy.View) bool {
+	responds := func(name string) bool {
+		return slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err == nil })
+	}
+	v.Cluster = w.beforeFailure
+	if v.Now >= w.policyConfig.Dynamic.TTL && responds(w.beforeFailure.Leader.Name) {
+		v.Cluster.Members = slices.DeleteFunc(slices.Clone(v.Cluster.Members), func(m cluster.Member) bool { return !responds(m.Name) })
+	}
+	return policy.IsIsolated(v, w.policyConfig)
+}
+
+// whyFailoverAwaitsLeaseExpiry explains why a failed leader is replaced only after its lease has expired.
+func (w *simulation) whyFailoverAwaitsLeaseExpiry() string {
+	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
+	eligibleCount, key := 0, w.beforeFailure.Sync
+	for _, s := range w.survivors {
+		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
+			eligibleCount++
+		}
+	}
+	switch why := policy.WhyNoEarlyFailover(key, w.policyConfig, leader.Name); {
+	case why.Applies():
+		return why.String()
+	case !w.commitsWaitForStandbys() || leader.AsyncCommit:
+		return "the synchronous_commit setting does not wait for standbys"
+	case leader.Pgregent == "":
+		return "the leader runs Patroni"
+	}
+	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, eligibleCount)
+}
+
+// leaderSurvivingDCSOutage returns the member that is still the leader during a DCS outage after its lease would have
+// expired, or nil.
+func (w *simulation) leaderSurvivingDCSOutage() *simMember {
+	for _, s := range w.survivors {
+		if w.becomesLeader(s, lease.Validity(w.policyConfig.Dynamic.TTL)) {
+			return s
+		}
+	}
+	return nil
+}
+
+// hasEnoughGrants reports whether the remaining members give a leader enough failsafe grants to keep serving during a
+// DCS outage (rule R12).
+func (w *simulation) hasEnoughGrants(s *simMember) bool {
+	// Replay the leader's last successful renewal, which the simulated lease has not seen.
+	step, err := s.lease.Renew(0, s.session, w.policyConfig.Dynamic.TTL, nil)
+	if err != nil {
+		return false
+	}
+	item, _ := w.snap.Item(lease.KeyLease)
+	s.lease.RecordOutcome(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
+		lease.KeyLeader: item.Version + 1}}, nil)
+	s.lease.SetPossiblePatroniMembers(s.failsafeStatus().Required)
+	round, err := s.lease.StartGrantRound(0, w.policyConfig.Dynamic.TTL)
+	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
+		return false
+	}
+	for _, o := range w.reachableFrom(s.Member) {
+		switch {
+		case o.peer.Patroni:
+			round.AddPatroniConsent(o.Member)
+		case o.wouldGrantToLeaseHolder():
+			round.AddGrant(o.Member)
+		}
+	}
+	return round.HasQuorum()
+}
+
+// describeMissingGrants explains how many grants the leader needs and which are missing.
+func (w *simulation) describeMissingGrants() string {
+	item, _ := w.snap.Item(lease.KeyLease)
+	r, _ := lease.ParseRecord(item.Value)
+	l := r.FailsafeList()
+	isPresent := func(name string) bool {
+		return slices.ContainsFunc(w.reachableFrom(w.beforeFailure.Leader.Name), func(s *simMember) bool {
+			return s.Member == name && (s.peer.Patroni || s.wouldGrantToLeaseHolder())
+		})
+	}
+	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
+	var required []string
+	for _, s := range w.survivors {
+		required = append(required, s.failsafeStatus().Required...)
+	}
+	required = slices.DeleteFunc(required, isPresent)
+	switch {
+	case !isPresent(w.beforeFailure.Leader.Name):
+		return "failover is impossible without a working DCS"
+	case len(l.Members) == 0:
+		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
+	case len(required) > 0 && len(l.Members)-len(missing) >= l.GrantQuorum():
+		return "without the DCS, the leader needs the consent of every member that may run Patroni; missing: " +
+			strings.Join(required, ", ")
+	case len(missing) == 0:
+		return "the leader cannot continue without the DCS"
+	}
+	return fmt.Sprintf("without the DCS, the leader needs %s from %s (including its own) but gets only %d; missing: %s",
+		formatCount(l.GrantQuorum(), "failsafe grant"), strings.Join(l.Members, ", "),
+		len(l.Members)-len(missing), strings.Join(missing, ", "))
+}
+
+// patroniLeaderSurvivesDCSOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of
+// every member.
+func (w *simulation) patroniLeaderSurvivesDCSOutage() bool {
+	for name := range w.beforeFailure.Failsafe.Members {
+		if !slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name }) {
+			return false
+		}
+	}
+	return w.policyConfig.Dynamic.FailsafeMode
+}

@@ -1,0 +1,160 @@
+package forecast
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+)
+
+// WhatIfSitesLost is like WhatIf for all members of the given sites. LostDCS adds a DCS outage, unless a site has that
+// name.
+func WhatIfSitesLost(snap dcs.Snapshot, statuses []api.PollResult, sites ...string) (health.SiteForecast, error) {
+	c := cluster.FromSnapshot(snap)
+	var f health.SiteForecast
+	var lost []string
+	for _, site := range sites {
+		switch members := c.MembersInSite(site); {
+		case len(members) > 0:
+			f.Sites, lost = append(f.Sites, site), append(lost, members...)
+		case site == health.LostDCS:
+			lost = append(lost, health.LostDCS)
+		default:
+			return f, fmt.Errorf("no member is in site %q; the members' sites are: %s", site,
+				cmp.Or(strings.Join(c.Sites(), ", "), "none"))
+		}
+	}
+	var w *simulation
+	f.Forecast, w, _ = simulateFailure(snap, statuses, lost)
+	f.CommitsSurvive, f.DCSMajorityLost = w.commitsSurvive(), w.lostMajorityReason != ""
+	isWitness := func(name string) bool { _, isMember := c.Member(name); return !isMember }
+	switch voters := EmbeddedDCSVoters(snap); {
+	case w.dcsDown:
+	case !voters.Embedded():
+		f.DCSAssumption = "the external DCS keeps its majority"
+	case slices.ContainsFunc(voters.Names, isWitness):
+		f.DCSAssumption = "no witness is in the lost site"
+	}
+	if !f.CommitsSurvive {
+		f.CommitsAdvice = w.remedyForLostCommits()
+	}
+	if hasService := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !hasService || f.DCSMajorityLost {
+		f.WritesAdvice = w.remedyForLostWrites(f)
+	}
+	return f, nil
+}
+
+// ForecastEachSite returns a forecast for the loss of each site. It returns nil unless the cluster has a leader and
+// spans at least two sites.
+func ForecastEachSite(snap dcs.Snapshot, statuses []api.PollResult) (all []health.SiteForecast) {
+	c := cluster.FromSnapshot(snap)
+	if c.Leader.Name == "" || len(c.Sites()) < 2 {
+		return nil
+	}
+	for _, site := range c.Sites() {
+		f, _ := WhatIfSitesLost(snap, statuses, site) // it fails only for an unknown site
+		all = append(all, f)
+	}
+	return all
+}
+
+// commitsSurvive reports whether the leader remains, or enough synchronous standbys to include one that has every
+// commit. A member without a key may be in a lost site.
+func (w *simulation) commitsSurvive() bool {
+	c := w.beforeFailure
+	remains := func(name string) bool {
+		return slices.ContainsFunc(c.Members, func(m cluster.Member) bool {
+			return strings.EqualFold(m.Name, name) && !slices.Contains(w.failedMembers, m.Name)
+		})
+	}
+	writer := cmp.Or(c.Leader.Name, c.Sync.Leader)
+	if c.Config.StandbyCluster || remains(writer) {
+		return true
+	}
+	voters := 0
+	for _, name := range c.Sync.Standbys {
+		if remains(name) {
+			voters++
+		}
+	}
+	leader, _ := c.Member(writer)
+	return w.commitsWaitForStandbys() && !leader.AsyncCommit && voters > c.Sync.Quorum
+}
+
+func (w *simulation) remedyForLostCommits() string {
+	d := w.policyConfig.Dynamic
+	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
+	remote := d.SynchronousCrossSite == dynconfig.CrossSiteRemoteOnly || d.SynchronousCrossSite == dynconfig.CrossSitePreferRemote
+	switch {
+	case len(w.survivors) == 0:
+		return "add a replica in another site"
+	case d.SynchronousMode == "":
+		return "set synchronous_mode to quorum and synchronous_cross_site to remote_only"
+	case !w.commitsWaitForStandbys() || leader.AsyncCommit:
+		return "set synchronous_commit to on"
+	case !remote:
+		return "set synchronous_cross_site to remote_only or prefer_remote"
+	}
+	return "set site on every member, and add or repair replicas in the remaining sites"
+}
+
+func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
+	d := w.policyConfig.Dynamic
+	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
+	relaxed := d.SynchronousCrossSite.WithFallbackToOtherSites()
+	switch {
+	case w.linksAtFault || w.votesSplit:
+		return w.repairLinksRemedy()
+	case f.DCSMajorityLost && len(alreadyDown) >= w.missingVotes:
+		return restoreMemberRemedy(strings.Join(alreadyDown, " and "))
+	case f.DCSMajorityLost:
+		return "spread the votes of the DCS over three sites, so that no site has half of them; a witness suffices for the third"
+	case w.dcsDown:
+		return "spread the DCS servers over three sites"
+	case f.Leader != "" && relaxed != d.SynchronousCrossSite && len(w.syncTarget(f.Leader, relaxed).Active) > 0:
+		return "add a replica that synchronous_cross_site allows as a standby of " + f.Leader +
+			", or set synchronous_cross_site to " + string(relaxed)
+	case f.Leader != "":
+		return "add a replica that synchronous_cross_site allows as a standby of " + f.Leader + ", or turn off synchronous_mode_strict"
+	case d.Pause:
+		return "resume the cluster"
+	case d.ManualFailover:
+		return "set failover to automatic, or be ready to run `pgregent failover`"
+	case !f.CommitsSurvive && d.SynchronousMode != "":
+		return f.CommitsAdvice
+	}
+	return "keep a replica that can be promoted outside each site and, with failsafe_mode, at least half of the members"
+}
+
+// describeSiteLoss returns a sentence that follows a label such as "If site east is lost:". leader is the current leader.
+func describeSiteLoss(f health.SiteForecast, leader string) string {
+	bare := f.Forecast
+	bare.Remedies = nil // Remedies apply only after the site is lost.
+	text := describeForecast(bare, leader)
+	switch statesLoss := f.Writes && f.Leader != leader; {
+	case statesLoss:
+	case !f.CommitsSurvive:
+		text += "; the latest acknowledged commits may exist only in the lost site"
+	case !f.Writes:
+		text += "; every acknowledged commit survives"
+	}
+	if f.DCSMajorityLost && f.Leader != "" {
+		text += "; the DCS loses its majority"
+	}
+	if f.DCSAssumption != "" && f.Leader != "" {
+		text += " (assuming that " + f.DCSAssumption + ")"
+	}
+	return text
+}
+
+// SiteOverview returns the forecast for a single site as part of a cluster overview.
+func SiteOverview(f health.SiteForecast, leader string) health.SiteOverview {
+	return health.SiteOverview{Name: f.Sites[0], IfLost: describeSiteLoss(f, leader), CommitsSurvive: f.CommitsSurvive,
+		Writes: f.Writes, Advice: f.Advice()}
+}

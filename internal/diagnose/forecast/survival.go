@@ -1,0 +1,64 @@
+package forecast
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+)
+
+// MemberAndVoterNames returns the names of the members and of the voters of an embedded DCS, in ascending order.
+func MemberAndVoterNames(snap dcs.Snapshot) []string {
+	names := EmbeddedDCSVoters(snap).Names
+	for _, m := range cluster.FromSnapshot(snap).Members {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// DescribeFaultTolerance returns a sentence that says whose loss the cluster survives without an operator. It runs
+// WhatIf for each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is
+// then unknown which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf
+// does not model, and while the leader's PostgreSQL is starting.
+func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string {
+	voters, c := EmbeddedDCSVoters(snap), cluster.FromSnapshot(snap)
+	if !voters.Embedded() || c.Leader.Name == "" || c.InUpgradeCutover() {
+		return ""
+	}
+	machines := MemberAndVoterNames(snap)
+	var fatal []string
+	var why string
+	losesCommits := false
+	subscribes := false
+	for _, name := range machines {
+		f, _, next := simulateFailure(snap, statuses, []string{name})
+		if next != nil && next.isStarting() {
+			return ""
+		}
+		losesCommits = losesCommits || f.Loses
+		subscribes = subscribes || len(f.Subscriptions) > 0
+		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
+			fatal = append(fatal, name)
+			if why == "" || name == c.Leader.Name {
+				why = "if " + name + " fails, " + f.Why
+			}
+		}
+	}
+	switch {
+	case len(machines) == 1:
+		return "The cluster does not survive the loss of its only machine; add two more with `pgregent join`"
+	case len(machines) == 2 && len(voters.Names) == 2:
+		return "The cluster does not survive the loss of either machine automatically, because the DCS needs both " +
+			"votes; add a third member or a witness with `pgregent join`"
+	case len(fatal) > 0:
+		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
+	case losesCommits:
+		return "The cluster survives the loss of any one machine, but a failover can lose the latest commits"
+	case subscribes:
+		return "The cluster survives the loss of any one machine, but a failover can lose the latest rows of a subscription"
+	}
+	return "The cluster survives the loss of any one machine without losing an acknowledged commit"
+}

@@ -1,0 +1,160 @@
+package forecast
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and statuses
+// holds the members' status. A member that is missing from statuses or unreachable also counts as failed. If the DCS
+// is embedded, a failed machine takes its vote with it, and lost may name a witness.
+//
+// WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
+// until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
+// pgregent, although they may be slightly faster than a member with the same WAL.
+func WhatIf(snap dcs.Snapshot, statuses []api.PollResult, lost ...string) (health.Forecast, error) {
+	now := cluster.FromSnapshot(snap)
+	for _, name := range lost {
+		known := func(m cluster.Member) bool { return m.Name == name }
+		if name != health.LostDCS && !EmbeddedDCSVoters(snap).Has(name) && !slices.ContainsFunc(now.KnownMembers(true), known) {
+			return health.Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
+		}
+	}
+	f, _, _ := simulateFailure(snap, statuses, lost)
+	return f, nil
+}
+
+// simulateFailure returns a forecast, the simulation behind it, and the resulting leader.
+func simulateFailure(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
+	f, w, next = simulateOutcome(snap, statuses, lost)
+	w.addBrokenLinkCause(&f, snap)
+	return f, w, next
+}
+
+func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string) (f health.Forecast, w *simulation, next *simMember) {
+	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
+	w = newSimulationWithDCSFailures(snap, statuses, f.Lost)
+	now := w.beforeFailure
+	next, after := w.run()
+	if next != nil && next.Member == now.Leader.Name && next.isStarting() {
+		f.Leader, f.Why = next.Member, "its PostgreSQL is starting, and writes resume when it has started"
+		if wait := w.predictCommitStall(next.Member); wait.blockedReason != "" {
+			f.Why, f.Remedies = wait.blockedReason, wait.remedies
+		}
+		return f, w, next
+	}
+	if next == nil || !next.isRunning() {
+		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses, next)
+		return f, w, nil
+	}
+	if w.failoverHingesOnFailingPromotion(next, snap, statuses) {
+		obstacle := w.promotionObstacle(next)
+		f.Why = "the promotion of " + next.Member + " is expected to fail, and no other member can replace it: " + obstacle.Cause
+		f.Remedies = []string{obstacle.Remedy}
+		return f, w, nil
+	}
+	f.Leader = next.Member
+	wait := w.predictCommitStall(next.Member)
+	if changes := next.Member != now.Leader.Name; changes {
+		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
+		if slices.ContainsFunc(w.survivors, restoreCommandHangs) {
+			// Any survivor may win, or be the standby that commits wait for.
+			f.Outage += hungRestoreDelay
+		}
+		f.Loses, f.Lacks = w.mayLoseCommits(next)
+		f.UnreadySlots = UnreadyLogicalSlots(now, next.PollResult)
+		f.Subscriptions = api.SubscriptionNames(w.subscriptions())
+		f.ReplayBacklog = replayBacklog(next.PollResult)
+		for _, s := range w.alternativeSuccessors(next) {
+			f.OtherCandidates = append(f.OtherCandidates, s.Member)
+			f.ReplayBacklog = max(f.ReplayBacklog, replayBacklog(s.PollResult))
+			_, lacks := w.mayLoseCommits(s)
+			f.Lacks = max(f.Lacks, lacks)
+			f.UnreadySlots = append(f.UnreadySlots, UnreadyLogicalSlots(now, s.PollResult)...)
+			if other := w.predictCommitStall(s.Member); other.isWorseThan(wait) {
+				wait = other
+			}
+		}
+		f.Unreplicated = wait.unreplicated
+		f.HeldStandbys = wait.heldStandbys
+		slices.Sort(f.UnreadySlots)
+		f.UnreadySlots = slices.Compact(f.UnreadySlots)
+	}
+	f.Outage = max(f.Outage+wait.duration, wait.minOutage)
+	f.Why = wait.blockedReason
+	f.Writes = wait.blockedReason == ""
+	if !f.Writes {
+		f.Remedies = wait.remedies
+	}
+	return f, w, next
+}
+
+// UnreadyLogicalSlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns
+// nil if that is unknown, as for a Patroni member, which does not report its slots.
+func UnreadyLogicalSlots(c cluster.Cluster, standby api.PollResult) (names []string) {
+	peer, own := standby.PolicyPeer(cluster.Member{}), standby.Status.Pgregent
+	if own == nil || !peer.InRecovery || own.WasPrimary {
+		return nil
+	}
+	names = slices.Clone(c.Status.UndeclaredSlots)
+	for name, slot := range c.Config.Slots {
+		if slot.Logical() && c.Status.Slots[name] != 0 {
+			names = append(names, name)
+		}
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(peer.ReadySlotNames, name) })
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// minReplayBacklog is the smallest backlog that is reported, in bytes. Replaying less takes about 0.1 s at most.
+const minReplayBacklog = 16 << 20
+
+// replayBacklog returns the bytes of WAL that a standby has received but not replayed. It returns 0 if that is unknown
+// or less than minReplayBacklog.
+func replayBacklog(a api.PollResult) int64 {
+	s := a.Status
+	known := a.Err == nil && s.InRecovery && s.Replayed != 0
+	if !known || s.Received < s.Replayed+minReplayBacklog {
+		return 0
+	}
+	return int64(s.Received - s.Replayed)
+}
+
+func restoreCommandHangs(s *simMember) bool {
+	return api.FindProblem(problem.RestoreCommandHangs, s.PollResult).Code != ""
+}
+
+// promotionObstacle returns the reason for which a member's promotion is expected to fail, or the zero Problem.
+func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
+	if m, _ := w.beforeFailure.Member(s.Member); m.DiskUnwritable {
+		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
+			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
+	}
+	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), s.Probes.PromotionObstacle())
+}
+
+// failoverHingesOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would
+// then take over.
+func (w *simulation) failoverHingesOnFailingPromotion(next *simMember, snap dcs.Snapshot, statuses []api.PollResult) bool {
+	if w.promotionObstacle(next).Code == "" || next.Member == w.beforeFailure.Leader.Name {
+		return false
+	}
+	retry := newSimulationWithDCSFailures(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
+	retry.voteOnlyMembers = []string{next.Member} // The agent of the failed candidate keeps running, and still votes.
+	other, _ := retry.run()
+	return other == nil || !other.isRunning() || retry.failoverHingesOnFailingPromotion(other, snap, statuses)
+}
+
+// promotionTime is the time from the acquisition of the lease to the first write, rounded up.
+const promotionTime = 500 * time.Millisecond
+
+// hungRestoreDelay allows for a restore_command that hangs once on the new leader, and then on its standby.
+const hungRestoreDelay = 15 * time.Second

@@ -1,0 +1,152 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// access holds the steps that a Manager and its scheduler share.
+type access struct {
+	Config
+	// manifestLock is held from reading the manifest until it is written.
+	manifestLock chan struct{}
+}
+
+func (a access) openAt(ctx context.Context, at backup.Location) (backup.Repository, error) {
+	switch {
+	case a.Tool == nil:
+		return nil, &api.Refusal{Text: errNoTool.Error()}
+	case a.Copier == nil:
+		return nil, refuse("this member's PostgreSQL controller lacks the capability Copies, which backups need")
+	}
+	return a.Tool.Open(ctx, at)
+}
+
+// call sends a request to another member, and decodes its response.
+func (a access) call(ctx context.Context, to cluster.Member, path string, request, response any) error {
+	url, err := api.EndpointURL(to.APIURL, path)
+	if err != nil {
+		return err
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	text, code, err := a.Post(ctx, url, body)
+	switch {
+	case err != nil:
+		return fmt.Errorf("the member is unreachable: %w", err)
+	case code == http.StatusPreconditionFailed || code == http.StatusServiceUnavailable:
+		return errors.New(text)
+	case code != http.StatusOK:
+		return fmt.Errorf("the member responded with status %d: %s", code, redact.Printable(text))
+	}
+	return json.Unmarshal([]byte(text), response)
+}
+
+// Flush makes every time up to now restorable: it commits a transaction, and waits for at most two minutes until that is
+// archived. The member must be the primary.
+func (a access) Flush(ctx context.Context) error {
+	s, _ := a.Settings.Current()
+	switch r := a.Member.Report(); {
+	case s.Backups == nil:
+		return ErrNotEnabled
+	case s.Backups.ReadOnly:
+		return whyReadOnly(*s.Backups)
+	case !isPrimary(r) || a.Copier == nil:
+		return errNotPrimary
+	case r.Server.Archived == 0:
+		return errNoArchiver
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	mark, _, err := a.Copier.MarkWAL(ctx)
+	if err != nil {
+		return fmt.Errorf("switch to a new WAL segment: %w", err)
+	}
+	tick := time.NewTicker(reportInterval)
+	defer tick.Stop()
+	for {
+		switch r := a.Member.Report(); {
+		case r.Server.Timeline == mark.Timeline && r.Server.Archived >= mark.LSN:
+			return nil
+		case !holdsLease(r):
+			return errNotPrimary
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait until the WAL up to %v is archived: %w; `pgregent check` shows the cause", mark.LSN, ctx.Err())
+		case <-tick.C:
+		}
+	}
+}
+
+// advance makes the branch of the local server the manifest's current one.
+func (a access) advance(ctx context.Context, m *Manifest) error {
+	branch, err := a.Copier.CurrentBranch(ctx)
+	if err != nil {
+		return fmt.Errorf("read the timeline history: %w", err)
+	}
+	server := a.Member.Report().Server
+	if server.Control.SystemID != branch.SystemID {
+		return errors.New("the data directory has changed since it was last observed")
+	}
+	return m.advance(branch, server.Control.CatalogMajor, time.Now())
+}
+
+func (a access) lockManifest(ctx context.Context) (unlock func(), err error) {
+	select {
+	case a.manifestLock <- struct{}{}:
+		return func() { <-a.manifestLock }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// updateManifest applies change to the manifest, and writes it if it differs. If the stored one is lost, a fallback that is
+// not nil takes its place. If only the write fails, it returns the changed manifest, and an error that wraps errNotWritable.
+func (a access) updateManifest(ctx context.Context, repo backup.Repository, s protected.Backups, fallback *Manifest,
+	change func(*Manifest) error) (Manifest, error) {
+	unlock, err := a.lockManifest(ctx)
+	if err != nil {
+		return Manifest{}, err
+	}
+	defer unlock()
+	stored, err := ReadManifest(ctx, repo, s.Location.Key)
+	next := stored
+	switch {
+	case isManifestLost(err) && fallback != nil:
+		// Only a repository that the key opens has merely lost its manifest. One that is not mounted, for example, must not
+		// be created again on the local disk.
+		if _, catalogErr := repo.Catalog(ctx); catalogErr != nil {
+			return Manifest{}, asEmptied(catalogErr)
+		}
+		a.Log.Warn("replacing the manifest of the backup repository", "error", err)
+		next = *fallback
+	case err != nil:
+		return Manifest{}, err
+	case stored.Settings.Backups != nil && stored.Settings.Backups.Owner != s.Owner:
+		return Manifest{}, errTakenOver
+	}
+	if err := change(&next); err != nil || next.equal(stored) {
+		return next, err
+	}
+	if !holdsLease(a.Member.Report()) {
+		return Manifest{}, errNotPrimary
+	}
+	return next, writeManifest(ctx, repo, s.Location.Key, next)
+}
+
+func isManifestLost(err error) bool {
+	return errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrWrongKey) || errors.Is(err, errDamagedManifest)
+}

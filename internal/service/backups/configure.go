@@ -1,0 +1,395 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+const (
+	// enableTimeout limits the checks of a repository and the change of the settings.
+	enableTimeout = 3 * time.Minute
+	// probePrefix begins the name of the file with which the leader checks that all members reach the same repository.
+	probePrefix = "probe-"
+)
+
+// Enable checks a repository from all members, and makes it the cluster's. The member must be the primary. It returns when the
+// settings are stored; the first backup follows once archive_mode is on. A refusal changes nothing.
+func (m *Manager) Enable(ctx context.Context, q api.EnableBackupsRequest, author string) (api.EnableBackupsResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, enableTimeout)
+	defer cancel()
+	result, err := m.enable(ctx, q, author)
+	if leader := m.leader.Load(); err == nil && !q.DryRun && leader != nil {
+		leader.refresh(ctx, true) // The operator may have corrected the cause of a failure.
+	}
+	return result, err
+}
+
+func (m *Manager) enable(ctx context.Context, q api.EnableBackupsRequest, author string) (result api.EnableBackupsResult, err error) {
+	before, _ := m.Settings.Current()
+	next, result, err := settingsFor(q, before)
+	if err != nil {
+		return result, err
+	}
+	r := m.Member.Report()
+	if r.Cluster.Config.StandbyCluster {
+		return result, refuse("a standby cluster cannot take backups; enable them in the primary cluster")
+	}
+	if !isPrimary(r) {
+		return result, errNotPrimary
+	}
+	result.NeedsRestart = r.Server.Archived == 0
+	state, err := ops.Read(ctx, m.Member)
+	if err != nil {
+		return result, err
+	}
+	if err := checkCluster(state.Cluster, before); err != nil {
+		return result, err
+	}
+
+	// Everything that does not need the repository is checked first, and all that reads it before anything is written.
+	probe := api.RepositoryProbe{URL: next.Location.URL, Options: next.Location.Options}
+	if err := m.probeMembers(ctx, state.Members, probe); err != nil {
+		return result, err
+	}
+	repo, err := m.openAt(ctx, next.Location)
+	if err != nil {
+		return result, err
+	}
+	defer func() { _ = repo.Close() }()
+	unlock, err := m.lockManifest(ctx)
+	if err != nil {
+		return result, err
+	}
+	defer unlock()
+	// A request that has held the lock meanwhile may have written a manifest with another key, and the repository has nothing else
+	// yet by which checkContent could tell.
+	if now, _ := m.Settings.Current(); now.Generation != before.Generation {
+		return result, errSettingsChanged
+	}
+	manifest, warnings, err := m.checkContent(ctx, repo, next, before)
+	if err != nil {
+		return result, err
+	}
+	result.Warnings = append(result.Warnings, warnings...)
+	if err := m.checkShared(ctx, repo, state.Members, probe); err != nil || q.DryRun {
+		return result, err
+	}
+
+	// The manifest comes first, because a scheduler does not touch a repository without one.
+	claimed := before
+	claimed.Backups = &next
+	manifest.Scope = r.Scope
+	manifest.setSettings(claimed, state.Config.Raw)
+	if err := writeManifest(ctx, repo, next.Location.Key, manifest); err != nil {
+		return result, err
+	}
+	after, err := m.Settings.Update(ctx, author, func(s *protected.Settings) error {
+		if s.Generation != before.Generation {
+			return errSettingsChanged
+		}
+		s.Backups, s.DiscardWAL = &next, false
+		return nil
+	})
+	result.Generation = after.Generation
+	return result, err
+}
+
+// settingsFor returns the settings that a request asks for.
+func settingsFor(q api.EnableBackupsRequest, s protected.Settings) (next protected.Backups, result api.EnableBackupsResult, err error) {
+	var current protected.Backups
+	if s.Backups != nil {
+		current = *s.Backups
+	}
+	url := cmp.Or(strings.TrimRight(q.URL, "/"), q.URL, current.Location.URL)
+	isSame := url == current.Location.URL
+	isMove := s.Backups != nil && !isSame
+	result = api.EnableBackupsResult{URL: redact.URLs(url), FormerURL: redact.URLs(current.Location.URL)}
+
+	next = protected.Backups{Policy: q.Policy.Apply(current.Policy), Owner: rand.Text()}
+	next.Location = backup.Location{URL: url, Key: cmp.Or(q.Key, current.Location.Key), Options: map[string]string{}}
+	if isSame {
+		maps.Copy(next.Location.Options, current.Location.Options)
+	}
+	maps.Copy(next.Location.Options, q.Options)
+	maps.DeleteFunc(next.Location.Options, func(_, value string) bool { return value == "" })
+	if isSame && !current.ReadOnly {
+		next.Owner = current.Owner
+	}
+	if q.NoEncryption {
+		next.Location.Key = ""
+	}
+	result.NeedsKey = next.Location.Key == "" && !q.NoEncryption && !isSame
+
+	switch policyErr := next.Policy.Validate(); {
+	case url == "":
+		err = invalid("backups are not enabled yet, so the repository must be given")
+	case q.Key != "" && q.NoEncryption:
+		err = invalid("a key and no encryption exclude each other")
+	case policyErr != nil:
+		err = invalid("%v", policyErr)
+	case isSame && next.Location.Key != current.Location.Key:
+		err = refuse("the cluster already uses this repository, whose encryption cannot be changed; keep it, or move to another one")
+	case isSame && current.TakenOver:
+		err = errTakenOver
+	case isSame && current.ReadOnly && !q.OriginalIsGone:
+		err = errReadOnly
+	case s.Restore != nil && !isSame:
+		err = api.ErrRepositoryInUse
+	case q.DryRun:
+	case result.NeedsKey:
+		err = invalid("key: required unless no_encryption is set")
+	case isMove && !q.Move:
+		err = refuse("the cluster already has the repository %s; to move to %s, repeat the command and confirm the move",
+			result.FormerURL, result.URL)
+	}
+	if result.NeedsKey {
+		next.Location.Key = rand.Text() // A dry run needs one to recognize a repository that is in use.
+	}
+	if next.Policy.WithDefaults().Retention < current.Policy.WithDefaults().Retention && isSame {
+		result.Warnings = append(result.Warnings, "the backups that the shorter retention period does not need are removed at once")
+	}
+	if isMove {
+		result.Warnings = append(result.Warnings, fmt.Sprintf("the backups in %s stay there, but pgregent no longer restores or "+
+			"expires them; keep that repository and its key until the new one covers the retention period", result.FormerURL))
+	}
+	if next.Location.Key == "" && !isSame {
+		result.Warnings = append(result.Warnings, "the repository is not encrypted: whoever can read it can read all data, "+
+			"and whoever can write to it can run code on the members that restore from it")
+	}
+	return next, result, err
+}
+
+var errSettingsChanged = &api.Refusal{Text: "the protected settings have changed meanwhile; try again", Conflict: true}
+
+// checkCluster refuses a cluster of which not every member can be checked, or that archives with a command of its own.
+func checkCluster(c cluster.Cluster, s protected.Settings) error {
+	if c.HasPatroniMember() {
+		return refuse("a member runs Patroni, which would not archive to the repository; migrate it first")
+	}
+	const remedy = "every member must be checked, so start it or run `pgregent member remove NAME`"
+	if why := policy.WhyAnyMemberDown(c); why != "" && s.Backups == nil {
+		return refuse("%s; %s", why, remedy)
+	}
+	for _, slot := range c.Status.RetainSlots {
+		if !slices.ContainsFunc(c.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot }) {
+			return refuse("member %s is down; %s", slot, remedy)
+		}
+	}
+	if s.Backups != nil && !s.Backups.ReadOnly {
+		return nil // The backups' own settings already take precedence.
+	}
+	if name := archiveParameterIn(pgsettings.Merge(postgres.Settings{}, c.Config.PostgreSQL), archiveCommands); name != "" {
+		return refuse("the dynamic configuration sets %s, which backups would replace; remove it with `pgregent edit-config`", name)
+	}
+	if name := archiveParameterIn(postgres.Settings{Parameters: s.Parameters}, archiveCommands); name != "" {
+		return refuse("the protected settings set %s, which backups would replace; remove it first", name)
+	}
+	return nil
+}
+
+var archiveCommands = []string{"archive_command", "archive_library", "restore_command"}
+
+// archiveParameterIn returns the first of the names that s sets for any role, or "".
+func archiveParameterIn(s postgres.Settings, names []string) string {
+	for _, name := range names {
+		for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica} {
+			if pgsettings.SetsParameter(s.ForRole(role), name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// checkContent refuses a repository that this cluster must not write to. It returns the manifest with which to continue.
+func (m *Manager) checkContent(ctx context.Context, repo backup.Repository, next protected.Backups,
+	before protected.Settings) (manifest Manifest, warnings []string, err error) {
+	const otherRepository = "every cluster needs a repository of its own, so choose another path"
+	catalog, err := repo.Catalog(ctx)
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		if before.Backups != nil && before.Backups.Location.URL == next.Location.URL {
+			warnings = []string{"the repository has nothing that can be restored, and is created again; if its file system is " +
+				"only not mounted, abort and mount it"}
+		}
+		return Manifest{}, warnings, nil // The scheduler creates the repository for a manifest without a branch.
+	case errors.Is(err, backup.ErrWrongKey):
+		if _, err := ReadManifest(ctx, repo, next.Location.Key); err == nil { // The key is right.
+			return manifest, nil, refuse("the repository's backup.info or archive.info is damaged; put it back from a copy, or choose another path")
+		}
+		return manifest, nil, refuse("the repository is in use with another key; if it is this cluster's, give its key; otherwise, %s",
+			otherRepository)
+	case err != nil:
+		return manifest, nil, refuse("cannot read the repository: %v", err)
+	}
+	r := m.Member.Report()
+	own := []string{r.Server.SystemID, r.Cluster.Upgrade.FormerSystemID(r.Server.SystemID)}
+	if archive, ok := last(catalog.Archives); ok && !slices.Contains(own, archive.SystemID) {
+		return manifest, nil, refuse("%v (system identifier %s); %s", backup.ErrOtherCluster, archive.SystemID, otherRepository)
+	}
+	if manifest, err = ReadManifest(ctx, repo, next.Location.Key); err != nil && !isManifestLost(err) {
+		return manifest, nil, refuse("%v", err)
+	}
+
+	written := LastWrite(catalog)
+	isTakeover := before.Backups != nil && before.Backups.ReadOnly && before.Backups.Location.URL == next.Location.URL
+	switch owner := manifest.Settings.Backups; {
+	case isTakeover && written.After(cmp.Or(before.Backups.LastWrite, before.ChangedAt)):
+		return manifest, nil, refuse("the original cluster wrote to the repository at %s, after this cluster was restored; "+
+			"restore again to get those commits, or give this cluster another repository", formatTime(written))
+	case isTakeover:
+		manifest.requireFullBackup(catalog)
+		// The branch that the restore has left stays restorable only as far as the manifest knows it.
+		err = (&surveyor{repo: repo, tempDir: m.TempDir}).catchUp(ctx, &manifest, catalog)
+		return manifest, nil, err
+	case owner != nil && owner.Owner != next.Owner:
+		warnings = append(warnings, fmt.Sprintf("the repository already has backups of this cluster or of a copy of it (last "+
+			"written at %s); no other cluster may use it from now on, and they expire with this cluster's retention period",
+			formatTime(written)))
+	}
+	return manifest, warnings, nil
+}
+
+// checkShared writes a file to the repository, and has every member read it.
+func (m *Manager) checkShared(ctx context.Context, repo backup.Repository, members []cluster.Member, probe api.RepositoryProbe) error {
+	probe.File = probePrefix + strings.ToLower(rand.Text())
+	if err := repo.WriteFile(ctx, probe.File, []byte(probe.File)); err != nil {
+		return refuse("cannot write to the repository: %v", err)
+	}
+	err := m.probeMembers(ctx, members, probe)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	if removeErr := repo.RemoveFile(ctx, probe.File); err == nil && removeErr != nil {
+		return refuse("cannot remove files from the repository, as the expiry of backups must: %v", removeErr)
+	}
+	return err
+}
+
+// probeMembers sends a probe to all members, and returns a refusal that names each one that has failed.
+func (m *Manager) probeMembers(ctx context.Context, members []cluster.Member, probe api.RepositoryProbe) error {
+	failures := make([]error, len(members))
+	var requests sync.WaitGroup
+	for i, member := range members {
+		requests.Go(func() {
+			if member.Name == m.Member.Report().Name {
+				failures[i] = m.Probe(ctx, probe)
+			} else {
+				failures[i] = m.call(ctx, member, api.RepositoryProbePath, probe, &struct{}{})
+			}
+		})
+	}
+	requests.Wait()
+
+	names := map[string][]string{} // by message
+	for i, err := range failures {
+		if err != nil {
+			names[err.Error()] = append(names[err.Error()], members[i].Name)
+		}
+	}
+	var lines []string
+	for message, failed := range names {
+		lines = append(lines, strings.Join(failed, ", ")+": "+message)
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	slices.Sort(lines)
+	return refuse("%s", strings.Join(lines, "\n"))
+}
+
+// Probe checks that this member could archive to a repository.
+func (m *Manager) Probe(ctx context.Context, q api.RepositoryProbe) error {
+	ctx, cancel := context.WithTimeout(ctx, enableTimeout)
+	defer cancel()
+	local := m.Member.LocalSettings()
+	names := archiveCommands
+	if mode := local.ForRole(cluster.RolePrimary).Parameters["archive_mode"]; !strings.EqualFold(mode, "on") {
+		names = append(slices.Clip(names), "archive_mode")
+	}
+	if name := archiveParameterIn(local, names); name != "" {
+		return refuse("the member's own configuration file sets %s, which would take precedence; remove it and reload", name)
+	}
+	repo, err := m.openAt(ctx, backup.Location{URL: q.URL, Options: q.Options})
+	if err != nil {
+		return refuse("%v", err)
+	}
+	defer func() { _ = repo.Close() }()
+	if q.File == "" {
+		return nil
+	}
+	if !strings.HasPrefix(q.File, probePrefix) || strings.Contains(q.File, "/") {
+		return invalid("file: not the name of a probe")
+	}
+	_, err = repo.ReadFile(ctx, q.File)
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		return refuse("the repository is not shared: the member does not see a file that the leader has written to %s; "+
+			"mount the same file system there on all members, or use object storage", redact.URLs(q.URL))
+	case err != nil:
+		return refuse("cannot read the repository: %v", err)
+	}
+	return checkWritable(ctx, repo)
+}
+
+// Disable ends archiving and backups, and makes the cluster forget the repository and its key. The repository stays as it is.
+// It does nothing if backups are not enabled.
+func (m *Manager) Disable(ctx context.Context, author string) error {
+	_, err := m.Settings.Update(ctx, author, func(s *protected.Settings) error {
+		if s.Restore != nil {
+			return api.ErrRepositoryInUse
+		}
+		s.DiscardWAL = s.DiscardWAL || s.Backups != nil
+		s.Backups = nil
+		return nil
+	})
+	return err
+}
+
+// SetPolicy changes the policy, and returns the result with its defaults.
+func (m *Manager) SetPolicy(ctx context.Context, change backup.PolicyChange, author string) (backup.Policy, error) {
+	s, err := m.Settings.Update(ctx, author, func(s *protected.Settings) error {
+		if s.Backups == nil {
+			return ErrNotEnabled
+		}
+		s.Backups.Policy = change.Apply(s.Backups.Policy)
+		if err := s.Backups.Policy.Validate(); err != nil {
+			return invalid("%v", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return backup.Policy{}, err
+	}
+	return s.Backups.Policy.WithDefaults(), nil
+}
+
+// Key returns the key of the repository.
+func (m *Manager) Key() (string, error) {
+	switch s, _ := m.Settings.Current(); {
+	case s.Backups == nil:
+		return "", ErrNotEnabled
+	case s.Backups.Location.Key == "":
+		return "", refuse("the repository is not encrypted")
+	default:
+		return s.Backups.Location.Key, nil
+	}
+}

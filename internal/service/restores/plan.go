@@ -1,0 +1,74 @@
+package restores
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/postgres/backup"
+)
+
+// planner turns the target of one request into a recovery.
+type planner struct {
+	backups  Backups
+	copier   backup.Copier
+	progress func(string)
+}
+
+// plan returns the recovery for a copy, and the drop that its request names.
+func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, backup.Drop, error) {
+	requested := c.Request.RestoreTarget
+	target := requested.Target
+	switch {
+	case !c.DroppedAt.IsZero(): // The search has succeeded before a restart.
+		return c.Recovery, backup.Drop{Target: c.Recovery.Target, At: c.DroppedAt, IsDatabase: c.DroppedDatabase}, nil
+	case requested.Ago != 0:
+		target.Time = c.RequestedAt.Add(-requested.Ago).Truncate(time.Microsecond)
+	}
+	p.progress("choosing a backup")
+	r, err := p.backups.PlanRecovery(ctx, target, p.progress)
+	if err != nil || requested.BeforeDrop == "" {
+		return r, backup.Drop{}, err
+	}
+	return p.findDrop(ctx, r, requested.Database, requested.BeforeDrop)
+}
+
+// findDrop searches the WAL after the backup of latest, and then that between the older backups, newest first.
+func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, name string) (backup.Recovery, backup.Drop, error) {
+	repo, err := p.backups.OpenRepository(ctx)
+	if err != nil {
+		return backup.Recovery{}, backup.Drop{}, err
+	}
+	defer func() { _ = repo.Close() }()
+	progress := func(step string) { p.progress("searching for the drop: " + step) }
+	for r := latest; ; {
+		drop, err := p.copier.FindDrop(ctx, repo, r, database, name, progress)
+		if !errors.Is(err, backup.ErrNotFound) {
+			r.Target = drop.Target
+			r.Warning = cmp.Or(r.Warning, latest.Warning) // WAL that is not archived may have a later drop.
+			return r, drop, p.backups.ExplainFailure(ctx, repo, r, err)
+		}
+		searchedFrom := r.Backup
+		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline}, progress)
+		if errors.Is(err, api.ErrRejected) {
+			missing := fmt.Sprintf("database %s has had no drop of a table %s", cmp.Or(database, defaultDatabase), name)
+			if database == "" {
+				missing = fmt.Sprintf("no database %s was dropped, and %s", name, missing)
+			}
+			text := fmt.Sprintf("%s in the WAL that is archived since %s, when backup %s ended, and earlier WAL cannot be searched; "+
+				"check the name, its quoting as in SQL and --database, or restore to a time that `pgregent backup list` shows", missing,
+				searchedFrom.StoppedAt.UTC().Format("2006-01-02 15:04:05 MST"), searchedFrom.Label)
+			if latest.Warning != "" {
+				text = latest.Warning + "; " + text
+			}
+			err = &api.Refusal{Text: text}
+		}
+		if err != nil {
+			return backup.Recovery{}, backup.Drop{}, err
+		}
+		r.ArchiveEnd = searchedFrom.Stop.LSN
+	}
+}

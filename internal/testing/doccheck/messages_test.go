@@ -1,0 +1,122 @@
+package doccheck
+
+import (
+	"cmp"
+	"go/ast"
+	"go/token"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+var testCode = regexp.MustCompile(`_test\.go$|^(examples|test|internal/testing/(sim|testserver))/|test/[^/]*$`)
+
+// firstColumn returns the code spans in the first column of the tables in a section of docs/errors.md.
+func firstColumn(t *testing.T, tr tree, heading string) map[string]bool {
+	t.Helper()
+	_, section, found := strings.Cut(tr.text["docs/errors.md"], "\n## "+heading+"\n")
+	require.True(t, found, "docs/errors.md has no section %q", heading)
+	section, _, _ = strings.Cut(section, "\n## ")
+	spans := map[string]bool{}
+	for _, cell := range regexp.MustCompile(`(?m)^\| ([^|]+) \|`).FindAllStringSubmatch(section, -1) {
+		for _, span := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cell[1], -1) {
+			spans[span[1]] = true
+		}
+	}
+	return spans
+}
+
+// TestProblemCodesAreDocumented checks that docs/errors.md lists exactly the codes of package problem, and that the
+// production code uses each of them.
+func TestProblemCodesAreDocumented(t *testing.T) {
+	tr := load(t)
+	var production strings.Builder
+	for file := range tr.code {
+		if !testCode.MatchString(file) {
+			production.WriteString(tr.text[file])
+		}
+	}
+	used := map[string]bool{"Unclassified": true} // by package problem itself
+	for _, use := range regexp.MustCompile(`\bproblem\.(\w+)`).FindAllStringSubmatch(production.String(), -1) {
+		used[use[1]] = true
+	}
+
+	var declared []string
+	ast.Inspect(tr.code["problem/codes.go"], func(n ast.Node) bool {
+		if spec, ok := n.(*ast.ValueSpec); ok {
+			code := literal(spec.Values[0])
+			declared = append(declared, code)
+			assert.Regexp(t, `^[a-z]+(_[a-z]+)*$`, code)
+			assert.True(t, used[spec.Names[0].Name], "nothing raises %s", code)
+		}
+		return true
+	})
+	require.NotEmpty(t, declared)
+	assert.ElementsMatch(t, declared, slices.Collect(maps.Keys(firstColumn(t, tr, "Problem codes"))),
+		"list A is problem/codes.go, list B is docs/errors.md")
+}
+
+// TestMessagesAreDocumented checks that docs/errors.md explains every warning and error that a node logs, and lists no
+// message that the code has lost.
+func TestMessagesAreDocumented(t *testing.T) {
+	tr := load(t)
+	documented := firstColumn(t, tr, "Log messages")
+	maps.Copy(documented, firstColumn(t, tr, "Command errors"))
+
+	var literals strings.Builder
+	for file, syntax := range tr.code {
+		if testCode.MatchString(file) {
+			continue
+		}
+		ast.Inspect(syntax, func(n ast.Node) bool {
+			if text := loggedWarning(n); text != "" {
+				assert.True(t, documented[text], "%s logs %q: add it to docs/errors.md, with the remedy", file, text)
+			}
+			text := literal(n)
+			if text != "" {
+				literals.WriteString(text + "\n")
+			}
+			return text == ""
+		})
+	}
+	for text := range documented {
+		exists := strings.Contains(literals.String(), strings.Trim(text, "…"))
+		assert.True(t, exists, "docs/errors.md lists %q, which is not in the code", text)
+	}
+}
+
+// loggedWarning returns the message if n is a call of a Warn or Error method.
+func loggedWarning(n ast.Node) string {
+	call, ok := n.(*ast.CallExpr)
+	if !ok || len(call.Args) == 0 {
+		return ""
+	}
+	if f, ok := call.Fun.(*ast.SelectorExpr); ok && (f.Sel.Name == "Warn" || f.Sel.Name == "Error") {
+		return literal(call.Args[0])
+	}
+	return ""
+}
+
+var formatVerb = regexp.MustCompile(`%[-+# 0]*(\[\d+\])?[\d.]*[a-zA-Z]`)
+
+// literal returns the text of a string literal or concatenation, with an ellipsis in place of each variable part.
+func literal(n ast.Node) string {
+	switch n := n.(type) {
+	case *ast.BasicLit:
+		if text, err := strconv.Unquote(n.Value); err == nil && n.Kind == token.STRING {
+			return formatVerb.ReplaceAllString(text, "…")
+		}
+	case *ast.BinaryExpr:
+		x, y := literal(n.X), literal(n.Y)
+		if n.Op == token.ADD && x+y != "" {
+			return cmp.Or(x, "…") + cmp.Or(y, "…")
+		}
+	}
+	return ""
+}

@@ -1,0 +1,194 @@
+package simcluster
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
+	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/rest"
+)
+
+// overview requests the overview from one of the members.
+func overview(t *testing.T, w *World) rest.Overview {
+	t.Helper()
+	return overviewBy(t, w.nodes[slices.IndexFunc(w.nodes, ours)])
+}
+
+func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
+	t.Helper()
+	err, done := error(nil), false
+	n.runInAgent(func(ctx context.Context, m *ha.Node) {
+		o, err = m.Overview(ctx)
+		done = true
+	})
+	require.True(t, n.w.RunUntil(5*time.Second, func() bool { return done }), n.w.Status())
+	require.NoError(t, err)
+	return o
+}
+
+func ours(n *Node) bool { return n.AgentRunning() && !n.isPatroni }
+
+// follow returns the commands for the remedy that an overview gives for an ineligible member.
+func follow(t *testing.T, name, next string) (commands []string, ok bool) {
+	t.Helper()
+	if !strings.HasPrefix(next, "cannot be promoted") {
+		return nil, false
+	}
+	_, advice, ok := strings.Cut(next, "; to fix: ")
+	if !ok {
+		return nil, false
+	}
+	for change := range strings.SplitSeq(advice, ", and ") {
+		c := map[string]string{
+			"wait for the leader to add it to the failsafe member list":    "run 1s",
+			"remove its nofailover tag":                                    "tag " + name + " nofailover=false",
+			"resolve that problem":                                         "repair " + name,
+			"start its PostgreSQL":                                         "repair " + name,
+			"make it a synchronous standby (remove its nosync tag)":        "set synchronous_node_count=9;tag " + name + " nosync=false",
+			"make it a synchronous standby (raise synchronous_node_count)": "set synchronous_node_count=9",
+			"wait for it to catch up with the leader":                      "run 1s",
+			"restore its connection to the DCS":                            "heal",
+		}[change]
+		require.NotEmpty(t, c, "no scenario command for the remedy %q", change)
+		commands = append(commands, c)
+	}
+	return commands, true
+}
+
+// TestOverviewAtRandom compares the overviews of random clusters with their actual behavior.
+func TestOverviewAtRandom(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("PROVE") == "full" {
+		seeds = 2000
+	}
+	advised := map[string]int{}
+	for seed := range seeds {
+		s := atRandom(seed)
+		play := s.begin(t)
+		w := play.World()
+		if !slices.ContainsFunc(w.nodes, ours) {
+			continue // no member is left to ask
+		}
+		o := overview(t, w)
+		leader, successor := "", ""
+		for _, n := range w.nodes {
+			if n.isActiveLeader() {
+				leader = n.name
+			}
+		}
+		if leader != "" && o.Leader != leader { // a leader does not always accept writes
+			t.Errorf("seed %d: %s: the leader is %q, but the overview says %q\n%s", seed, s.setup, leader, o.Leader, w.Status())
+		}
+		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "is the leader and accepts writes") != writes {
+			t.Errorf("seed %d: %s: %s\n%s", seed, s.setup, o.Summary, w.Status())
+		}
+		for _, m := range o.Members {
+			if strings.HasPrefix(m.Next, "would be promoted") {
+				successor = m.Name
+			}
+			if commands, ok := follow(t, m.Name, m.Next); ok {
+				advised[commands[0]]++
+				again := s.begin(t)
+				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
+				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
+					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Eligible }) {
+					t.Errorf("seed %d: %s: %s %s; it is still ineligible after the remedy:\n%+v\n%s",
+						seed, s.setup, m.Name, m.Next,
+						later.Members, again.World().Status())
+				}
+			}
+		}
+		if leader == "" {
+			continue
+		}
+		s.lost = leader
+		s.lose(t, play)
+		if after, _, _ := w.writes(60 * time.Second); after != successor {
+			t.Errorf("seed %d: %s: %q became the leader after %s failed, but the overview predicted %q\n%+v",
+				seed, s.setup, after, leader, successor, o.Members)
+		}
+	}
+	require.NotEmpty(t, advised, "no remedy was tested")
+}
+
+// TestOverviewReportsHistory checks that all members report the same history, including one that was down at the time.
+func TestOverviewReportsHistory(t *testing.T) {
+	s := situation{}
+	play := NewScenario(Options{}, true)
+	defer func() { play.World().Close() }()
+	s.do(t, play, "cluster a b c; run 60s; kill a; run 30s; restart a; run 60s; switchover b c; run 60s")
+	o := overview(t, play.World())
+	require.Equal(t, "a", o.By)
+	require.Equal(t, "c", o.Leader)
+	require.Equal(t, o.Leaderships[0].From, o.Since)
+	require.NotEmpty(t, o.Why)
+	require.Empty(t, o.MissingEvents)
+	var changes []string
+	for _, out := range o.Outages {
+		changes = append(changes, out.Kind+" "+out.From+" "+out.To)
+	}
+	require.Equal(t, []string{"switchover b c", "failover a b"}, changes)
+	s.do(t, play, "restart-postgres c; run 30s; kill-agent b; run 4s")
+	later := overview(t, play.World())
+	require.Equal(t, []string{"b"}, later.MissingEvents)
+	require.Equal(t, o.Since, later.Since, "a restart does not begin a new leadership")
+	require.Equal(t, o.Why, later.Why)
+	require.Equal(t, events.KindRestart, later.Outages[0].Kind)
+}
+
+// TestOverviewWithoutStore checks that the overview during a DCS outage matches the actual behavior.
+func TestOverviewWithoutStore(t *testing.T) {
+	for failsafe, want := range map[string]string{
+		"on":  "the DCS is unreachable, and a remains the leader",
+		"off": "the DCS is unreachable, and a will be demoted",
+	} {
+		s := situation{setup: "cluster a b c failsafe=" + failsafe, lost: health.LostDCS}
+		play := s.begin(t)
+		s.lose(t, play)
+		s.do(t, play, "run 1s")
+		o := overview(t, play.World())
+		require.Contains(t, o.Summary, want)
+		require.Equal(t, "no failover while the DCS is unreachable", o.FailoverForecast)
+		s.do(t, play, "run 60s")
+		require.Equal(t, failsafe == "on", play.World().Node("a").Writable())
+	}
+}
+
+// TestOverviewOfRebootedHolderWithoutVotes checks that the overview names the decision that blocks the failover. The
+// lease record names a, which has a new guard and needs votes like any other member.
+func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
+	s := situation{setup: "cluster a b c failsafe=on; kill a b c; run 30s; restart a; run 30s"}
+	w := s.begin(t).World()
+	require.Equal(t, policy.ReasonWaitVotes, w.Node("a").agent.lastReason)
+	o := overview(t, w)
+	require.Empty(t, o.Leader)
+	require.Contains(t, o.Summary, "failsafe votes")
+}
+
+// A former leader rejoins without an operator.
+func TestOverviewDuringRejoin(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum; run 10s; slow-wal b 5s; slow-wal c 5s; write a 5000; " +
+		"kill a; slow-wal b 0s; slow-wal c 0s; run 30s; restart a"}
+	w := s.begin(t).World()
+	diverged := false
+	for range 100 {
+		w.Run(100 * time.Millisecond)
+		for _, m := range overviewBy(t, w.Node("b")).Members {
+			require.NotContains(t, m.Next, "reinit")
+			if m.Name == "a" && strings.Contains(m.Next, "diverged") {
+				diverged = true
+				require.NotContains(t, m.Next, "to fix")
+			}
+		}
+	}
+	require.True(t, diverged)
+}

@@ -1,0 +1,26 @@
+package cluster
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/pg/slotname"
+)
+
+// IsPermanentOrMemberSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new
+// leader has only such slots.
+func (c *Cluster) IsPermanentOrMemberSlot(name string) bool {
+	_, permanent := c.Config.Slots[name]
+	ofMember := slices.ContainsFunc(c.Members, func(m Member) bool { return slotname.ForMember(m.Name) == name })
+	return permanent || ofMember || slices.Contains(c.Status.RetainSlots, name)
+}
+
+// decodeSlotNames decodes a list of slots in the `status` key.
+func decodeSlotNames(v any) (names []string) {
+	list, _ := decodeEmbeddedJSON(v).([]any)
+	for _, entry := range list {
+		if name := asString(entry); name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}

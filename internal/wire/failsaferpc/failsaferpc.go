@@ -1,0 +1,128 @@
+// Package failsaferpc defines the messages that members exchange in failsafe mode, and sends them: pgregent's grant and
+// vote requests (lease rules R12 and R13) and Patroni's POST /failsafe. Package rest serves the other side.
+package failsaferpc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Version is the version of the grant and vote messages.
+const Version = 1
+
+// Request is the body of POST /pgregent/grant and POST /pgregent/vote, which pgregent members send to each other.
+type Request struct {
+	Version int    `json:"version"`
+	Scope   string `json:"scope"`
+	From    string `json:"from"`
+	// To is the intended recipient. It prevents counting the response of another member that has taken over the
+	// address.
+	To      string  `json:"to"`
+	Epoch   uint64  `json:"epoch"`
+	Counter uint64  `json:"counter"`
+	Nonce   string  `json:"nonce,omitempty"` // grant requests only
+	TTL     float64 `json:"ttl,omitempty"`   // in seconds; optional in vote requests
+}
+
+// Response is the response to a grant or vote request.
+type Response struct {
+	Version int     `json:"version"`
+	From    string  `json:"from"`
+	Yes     bool    `json:"yes"`
+	Why     string  `json:"why,omitempty"`
+	Left    float64 `json:"left,omitempty"` // seconds
+	// LSN is the member's received position. A leader without DCS access uses it to advance slots.
+	LSN wal.LSN `json:"lsn,omitempty"`
+}
+
+// GrantResponse is a member's response to a failsafe grant request.
+type GrantResponse struct {
+	lease.VoterResponse
+	LSN wal.LSN // the member's received position; 0 if not reported
+}
+
+// PatroniLeader is the body of POST /failsafe.
+type PatroniLeader struct {
+	Name    string            `json:"name"`
+	ConnURL string            `json:"conn_url"`
+	APIURL  string            `json:"api_url"`
+	Slots   map[string]uint64 `json:"slots"`
+}
+
+// PatroniAcceptedBody is the exact response body that Patroni expects.
+const PatroniAcceptedBody = "Accepted"
+
+// Poster sends POST requests. *rest.Client implements it.
+type Poster interface {
+	// Post sends a JSON body and returns the response, regardless of its status code.
+	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
+}
+
+// ErrVotingUnsupported indicates that a member does not support grant and vote requests because it does not run
+// pgregent.
+var ErrVotingUnsupported = errors.New("the member does not support failsafe grants and votes")
+
+// RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
+func RequestGrant(ctx context.Context, p Poster, apiURL string, q Request, r lease.GrantRequest) (GrantResponse, error) {
+	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
+	return sendRequest(ctx, p, apiURL, "/pgregent/grant", q)
+}
+
+// RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
+func RequestVote(ctx context.Context, p Poster, apiURL string, q Request, r lease.VoteRequest) (lease.VoterResponse, error) {
+	q.Epoch, q.Counter, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, time.Duration(r.TTL).Seconds()
+	a, err := sendRequest(ctx, p, apiURL, "/pgregent/vote", q)
+	return a.VoterResponse, err
+}
+
+func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) (GrantResponse, error) {
+	q.Version = Version
+	b, err := json.Marshal(q)
+	if err != nil {
+		return GrantResponse{}, err
+	}
+	u, err := api.EndpointURL(apiURL, path)
+	if err != nil {
+		return GrantResponse{}, err
+	}
+	text, code, err := p.Post(ctx, u, b)
+	switch {
+	case err != nil:
+		return GrantResponse{}, err
+	case code == http.StatusNotFound || code == http.StatusNotImplemented:
+		return GrantResponse{}, ErrVotingUnsupported
+	case code != http.StatusOK:
+		return GrantResponse{}, fmt.Errorf("%s: %d %.200s", u, code, text)
+	}
+	var r Response
+	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != Version || r.From != q.To {
+		return GrantResponse{}, fmt.Errorf("%s: the response is not from member %q: %.200s", u, q.To, text)
+	}
+	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why,
+		Left: time.Duration(r.Left * float64(time.Second))}}, nil
+}
+
+// RequestPatroniFailsafe sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
+func RequestPatroniFailsafe(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
+	b, err := json.Marshal(leader)
+	if err != nil {
+		return err
+	}
+	u, err := api.EndpointURL(apiURL, "/failsafe")
+	if err != nil {
+		return err
+	}
+	text, code, err := p.Post(ctx, u, b)
+	if err == nil && (code != http.StatusOK || text != PatroniAcceptedBody) {
+		err = fmt.Errorf("%s: %d %.200s", u, code, text)
+	}
+	return err
+}
