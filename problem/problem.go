@@ -11,6 +11,9 @@ import "slices"
 // backend may define its own, in snake_case.
 type Code string
 
+// Unclassified is the code of a problem that was reported only as text.
+const Unclassified Code = "unclassified"
+
 // Problem is one condition on one member. Its fields must stay the same while the condition lasts, so they must not
 // contain counts or ages.
 type Problem struct {

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -450,7 +451,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if err := s.Reconfigure(t.Context(), app); err != nil {
 		t.Fatal(err)
 	}
-	if p := problem.Find(s.Problems(), problem.DCSPasswordRejected).Remedy; !strings.Contains(p, "the previous password is used") {
+	if p := problem.Find(s.Problems(), problemcode.DCSPasswordRejected).Remedy; !strings.Contains(p, "the previous password is used") {
 		t.Errorf("etcd does not have the password yet: %q", p)
 	}
 	responded("with the previous password")
@@ -464,7 +465,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if _, err := value(s, "k"); err == nil {
 		t.Error("a password that was replaced still works")
 	}
-	if p := problem.Find(s.Problems(), problem.DCSPasswordRejected).Remedy; !strings.Contains(p, "correct it in the configuration and reload") {
+	if p := problem.Find(s.Problems(), problemcode.DCSPasswordRejected).Remedy; !strings.Contains(p, "correct it in the configuration and reload") {
 		t.Errorf("etcd has another password: %q", p)
 	}
 	app.Password = "wrong"

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -101,7 +102,7 @@ func (t *tokenCache) authenticate(ctx context.Context, cl *clientv3.Client) (str
 	var rejected problem.Problem
 	if errors.Is(err, rpctypes.ErrAuthFailed) {
 		rejected = problem.Problem{
-			Code:   problem.DCSPasswordRejected,
+			Code:   problemcode.DCSPasswordRejected,
 			Cause:  fmt.Sprintf("etcd rejects the configured password of user %q", user.name),
 			Remedy: "correct it in the configuration and reload, or set it in etcd",
 		}

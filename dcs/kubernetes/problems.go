@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -26,7 +27,7 @@ func (s *Store) Problems() []problem.Problem {
 	var all []problem.Problem
 	if _, exists := c.pods[v.Pod]; !exists && s.inPod {
 		all = append(all, problem.Problem{
-			Code: problem.PodLabelsMissing,
+			Code: problemcode.PodLabelsMissing,
 			Cause: fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+
 				"role omit this member", v.Pod, s.config.labelSelector().Get("labelSelector")),
 			Remedy: "add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
@@ -34,7 +35,7 @@ func (s *Store) Problems() []problem.Problem {
 	}
 	if err := s.endpointSliceState.lastErr; err != nil && s.ownSessions[c.txnLog.Keys[annotationLeader].Session] != nil {
 		all = append(all, problem.Problem{
-			Code:   problem.ServiceNotUpdated,
+			Code:   problemcode.ServiceNotUpdated,
 			Cause:  fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err),
 			Remedy: "check the permissions of the service account and the Kubernetes API server",
 		})

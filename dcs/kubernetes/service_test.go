@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -113,8 +114,8 @@ func TestProblems(t *testing.T) {
 	}
 	s.endpointSliceState.writers.Wait()
 	all := s.Problems()
-	if !strings.Contains(problem.Find(all, problem.PodLabelsMissing).Cause, "cluster-name=demo") ||
-		!strings.Contains(problem.Find(all, problem.ServiceNotUpdated).Cause, "lacks an RBAC permission") {
+	if !strings.Contains(problem.Find(all, problemcode.PodLabelsMissing).Cause, "cluster-name=demo") ||
+		!strings.Contains(problem.Find(all, problemcode.ServiceNotUpdated).Cause, "lacks an RBAC permission") {
 		t.Errorf("the problems are %v", all)
 	}
 	api.MustRequest(http.MethodPost, "namespaces/demo/pods", map[string]any{

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -252,7 +253,7 @@ func TestCheckDuringDCSOutage(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, "test", result.Cluster)
 			require.NotEqual(t, health.SeverityOK, result.Verdict)
-			return severityOf(result, problem.DCSUnreachable, "") == health.SeverityCritical
+			return severityOf(result, problemcode.DCSUnreachable, "") == health.SeverityCritical
 		})
 
 		for _, name := range []string{"pg1", "pg2", "pg3"} {
@@ -261,7 +262,7 @@ func TestCheckDuringDCSOutage(t *testing.T) {
 		result, err := c.client.Check(t.Context(), admin.CheckOptions{})
 		require.NoError(t, err)
 		require.Equal(t, health.SeverityUnknown, result.Verdict)
-		blamesDCS := severityOf(result, problem.DCSUnreachable, "") != ""
+		blamesDCS := severityOf(result, problemcode.DCSUnreachable, "") != ""
 		require.Equal(t, c.config.OpenDCS != nil, blamesDCS, "only a client that has tried the DCS knows that it is unreachable")
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -236,7 +237,7 @@ func (c *Client) overriddenByProtected(ctx context.Context, s ops.State, before,
 }
 
 func isCertificateNamesProblem(p problem.Problem) bool {
-	return p.Code == problem.ProtectedSettingsNotApplied && p.Subject == protected.CertificateNamesKey
+	return p.Code == problemcode.ProtectedSettingsNotApplied && p.Subject == protected.CertificateNamesKey
 }
 
 // awaitProtectedOnAllMembers waits until every member in the DCS has applied a generation of the protected settings.
@@ -255,7 +256,7 @@ func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint
 				lagging = append(lagging, m.Name)
 				continue
 			}
-			if p := problem.Find(agent.ProblemDetails, problem.SettingsRejected); p.Cause != "" {
+			if p := problem.Find(agent.ProblemDetails, problemcode.SettingsRejected); p.Cause != "" {
 				notes = append(notes, Progress{Member: m.Name, Message: m.Name + ": " + p.String(), Warning: true})
 			}
 			if m.PendingRestart {

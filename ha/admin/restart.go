@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -239,7 +240,7 @@ func (c *Client) describeRejectedSettings(ctx context.Context, before cluster.Me
 	if agent == nil {
 		return ""
 	}
-	rejected := problem.Find(agent.ProblemDetails, problem.SettingsRejected)
+	rejected := problem.Find(agent.ProblemDetails, problemcode.SettingsRejected)
 	for name := range before.PendingRestartReason {
 		if strings.Contains(rejected.Cause, name) {
 			return rejected.String()

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -177,7 +178,7 @@ func (c *Client) describeRejections(ctx context.Context, s ops.State) (clauses [
 	members := map[string][]string{} // by problem
 	for i, polled := range c.rest.Poll(ctx, s.Cluster.Members) {
 		if agent := polled.Status.Pgregent; agent != nil {
-			if p := problem.Find(agent.ProblemDetails, problem.SettingsRejected); p.Code != "" {
+			if p := problem.Find(agent.ProblemDetails, problemcode.SettingsRejected); p.Code != "" {
 				members[p.String()] = append(members[p.String()], s.Cluster.Members[i].Name)
 			}
 		}

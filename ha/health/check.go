@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -187,7 +188,7 @@ func (r CheckResult) describeFailover() string {
 		return "unknown"
 	case !f.Possible:
 		for _, finding := range r.Findings { // do not repeat a long explanation
-			if finding.Code == CodeFailoverImpossible || finding.Code == problem.NoLeader {
+			if finding.Code == CodeFailoverImpossible || finding.Code == problemcode.NoLeader {
 				return fmt.Sprintf("not possible; see %s below", finding.Code)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // Corrected settings are applied to an unresponsive server, because the old ones may be the cause.
@@ -46,7 +46,7 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 		n.fake.FailMethod("Configure", errors.New("no space left on device"))
 		before := len(n.fake.Calls())
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
-		b.until("the problem is reported", 10*time.Second, func() bool { return n.reports(problem.SettingsNotApplied, "no space left") })
+		b.until("the problem is reported", 10*time.Second, func() bool { return n.reports(problemcode.SettingsNotApplied, "no space left") })
 		<-time.After(2 * time.Minute)
 		tries := 0
 		for _, c := range n.fake.Calls()[before:] {

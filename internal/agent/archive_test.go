@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // A new leader archives the previous leader's backlog and reports missing files. Until then, the previous archive
@@ -56,7 +56,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		require.NoError(t, <-old.done)
 		b.until("another member is the leader", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
 		l := b.leader()
-		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problem.ArchiveFailing, "no space left") })
+		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problemcode.ArchiveFailing, "no space left") })
 		require.Equal(t, archived, reported().Until)
 		const slot = "pgregent_archive"
 		require.Contains(t, l.fake.State().Slots, slot, "the new primary must keep the backlog")
@@ -67,14 +67,14 @@ func TestArchiveAfterFailover(t *testing.T) {
 
 		l.fake.FailMethod("ArchiveInheritedWAL", nil)
 		b.until("the gap is reported", time.Minute, func() bool {
-			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
+			return l.reports(problemcode.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})
 		b.until("the backlog is released", time.Minute, func() bool { _, exists := l.fake.State().Slots[slot]; return !exists })
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
 		require.Equal(t, cluster.ArchiveStatus{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			reported())
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.MissingWALFiles = nil }) // The former leader supplied the files.
-		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(reported().Missing) == 0 })
+		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problemcode.ArchiveGap) && len(reported().Missing) == 0 })
 		b.start(old.name)
 	})
 }
@@ -96,14 +96,14 @@ func TestStalledArchivingIsReported(t *testing.T) {
 			<-time.After(40 * time.Second)
 			l.fake.UpdateState(func(s *fakepg.FakeState) { s.ArchivedLSN += segment })
 		}
-		require.NotContains(t, l.logged.String(), problem.ArchiveStalled)
+		require.NotContains(t, l.logged.String(), problemcode.ArchiveStalled)
 
 		b.until("the stall is reported", 2*time.Minute, func() bool {
-			return l.reports(problem.ArchiveStalled, l.fake.State().ArchivedLSN.String())
+			return l.reports(problemcode.ArchiveStalled, l.fake.State().ArchivedLSN.String())
 		})
-		require.Contains(t, l.logged.String(), problem.ArchiveStalled)
+		require.Contains(t, l.logged.String(), problemcode.ArchiveStalled)
 		l.fake.UpdateState(catchUp)
-		b.until("the problem clears", 20*time.Second, func() bool { return !l.reports(problem.ArchiveStalled) })
+		b.until("the problem clears", 20*time.Second, func() bool { return !l.reports(problemcode.ArchiveStalled) })
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -87,9 +88,9 @@ var joinRemedies = map[policy.Reason]string{
 
 // problemsExplainingJoinFailure are the problems that already explain why a member does not follow the leader.
 var problemsExplainingJoinFailure = []problem.Code{
-	problem.CloneFailed, problem.DataDirIncomplete, problem.LeaderCertificateInvalid, problem.MajorVersionMismatch,
-	problem.NotStreaming, problem.PostgresNotRunning, problem.ReplicationRefused, problem.RewindFailed, problem.WALRemoved,
-	problem.ReplayBlocked,
+	problemcode.CloneFailed, problemcode.DataDirIncomplete, problemcode.LeaderCertificateInvalid, problemcode.MajorVersionMismatch,
+	problemcode.NotStreaming, problemcode.PostgresNotRunning, problemcode.ReplicationRefused, problemcode.RewindFailed, problemcode.WALRemoved,
+	problemcode.ReplayBlocked,
 }
 
 // update raises and clears the problems for one decision. While the DCS is unreachable, they stay as they are.
@@ -99,9 +100,9 @@ func (b *decisionProblemReporter) update(p *component.Problems, v policy.View, c
 		return
 	}
 	if d.Reason == policy.ReasonForeignData {
-		p.SetFromCauseAndRemedy(problem.SystemIDMismatch, d.Detail)
+		p.SetFromCauseAndRemedy(problemcode.SystemIDMismatch, d.Detail)
 	} else if d.Reason != policy.ReasonBusy {
-		p.Clear(problem.SystemIDMismatch)
+		p.Clear(problemcode.SystemIDMismatch)
 	}
 	b.reportNoLeader(p, v, c, d)
 	b.reportCannotJoin(p, v, c, d)
@@ -120,7 +121,7 @@ func (b *decisionProblemReporter) reportUnresponsiveGuard(p *component.Problems,
 	} else if b.guardFailingSince == 0 {
 		b.guardFailingSince = max(now, 1)
 	} else if now-b.guardFailingSince >= guardUnresponsiveAfter && guard.PID > 0 {
-		found = append(found, problem.Problem{Code: problem.PromotionBlocked, Subject: "guard",
+		found = append(found, problem.Problem{Code: problemcode.PromotionBlocked, Subject: "guard",
 			Cause:  "the guard process does not respond, and PostgreSQL cannot be started or promoted without it",
 			Remedy: guard.UnresponsiveRemedy()})
 	}
@@ -133,7 +134,7 @@ func (b *decisionProblemReporter) reportNoLeader(p *component.Problems, v policy
 	bootstrapping := claim.Present && claim.SystemID == ""
 	if v.Cluster.Leader.Name != "" || c.Dynamic.Pause || bootstrapping {
 		b.noLeader = stuckState{}
-		p.Clear(problem.NoLeader)
+		p.Clear(problemcode.NoLeader)
 		return
 	}
 	if b.noLeader.enteredAt == 0 {
@@ -157,7 +158,7 @@ func (b *decisionProblemReporter) reportNoLeader(p *component.Problems, v policy
 		cause, specific = component.SplitRemedy(d.Detail)
 		remedy = cmp.Or(specific, remedy)
 	}
-	p.Set(problem.NoLeader, cause, remedy)
+	p.Set(problemcode.NoLeader, cause, remedy)
 }
 
 // reportCannotJoin reports why this member does not follow the leader, unless a more specific problem does.
@@ -167,13 +168,13 @@ func (b *decisionProblemReporter) reportCannotJoin(p *component.Problems, v poli
 	shouldFollow := leader != "" && leader != v.Self.Name && !v.Cluster.LeaderIsStarting()
 	if !stuck || !shouldFollow || v.Server.Streaming || slices.ContainsFunc(problemsExplainingJoinFailure, p.Has) {
 		b.cannotJoin = stuckState{}
-		p.Clear(problem.CannotJoin, problem.DataDirUnusable)
+		p.Clear(problemcode.CannotJoin, problemcode.DataDirUnusable)
 		return
 	}
 	if !b.cannotJoin.recordAndCheckReportDue(d.Reason, v.Now, c.Dynamic.TTL) {
 		return
 	}
-	code, other := problem.CannotJoin, problem.DataDirUnusable
+	code, other := problemcode.CannotJoin, problemcode.DataDirUnusable
 	if d.Reason == policy.ReasonDataProblem {
 		code, other = other, code
 	}
@@ -186,16 +187,16 @@ func reportRestoredData(p *component.Problems, v policy.View, d policy.Decision)
 	r := v.Server.Restore
 	switch {
 	case d.Reason == policy.ReasonRestored:
-		p.SetFromCauseAndRemedy(problem.BackupRestored, d.Detail)
-		p.Clear(problem.RecoveryFailed)
+		p.SetFromCauseAndRemedy(problemcode.BackupRestored, d.Detail)
+		p.Clear(problemcode.RecoveryFailed)
 	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
-		p.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
+		p.Set(problemcode.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
 			"check the PostgreSQL log, restore_command and the recovery target")
-		p.Clear(problem.BackupRestored)
+		p.Clear(problemcode.BackupRestored)
 	case !r.Present || d.Reason == policy.ReasonAcquiring:
-		p.Clear(problem.BackupRestored, problem.RecoveryFailed)
+		p.Clear(problemcode.BackupRestored, problemcode.RecoveryFailed)
 	case r.Target == "" && v.Cluster.Leader.Name != "":
 		// The restored data directory becomes a replica of the leader, and the advice to promote it would lose commits.
-		p.Clear(problem.BackupRestored)
+		p.Clear(problemcode.BackupRestored)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -35,11 +36,11 @@ func TestLastingAbsenceOfLeaderIsDiagnosed(t *testing.T) {
 		b.until("the cluster is healthy", 20*time.Second, b.healthy)
 
 		b.nodes["a"].store.Inject(memory.Hang, 0)
-		b.awaitDiagnosis(b.nodes["b"], problem.NoLeader, "nofailover")
+		b.awaitDiagnosis(b.nodes["b"], problemcode.NoLeader, "nofailover")
 		require.NotEmpty(t, linesWith("condition=dcs_unreachable", b.nodes["a"]))
 
 		b.nodes["a"].store.Clear()
-		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && !b.nodes["b"].reports(problem.NoLeader) })
+		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && !b.nodes["b"].reports(problemcode.NoLeader) })
 	})
 }
 
@@ -54,9 +55,9 @@ func TestMemberThatCannotJoinIsDiagnosed(t *testing.T) {
 		b.start("b")
 		defer b.stop()
 
-		b.awaitDiagnosis(late, problem.CannotJoin, "no route to host")
+		b.awaitDiagnosis(late, problemcode.CannotJoin, "no route to host")
 
 		late.fake.FailMethod("Identify", nil)
-		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && !late.reports(problem.CannotJoin) })
+		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && !late.reports(problemcode.CannotJoin) })
 	})
 }

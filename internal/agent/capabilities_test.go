@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // limited is a Controller with only some of the capabilities of the one that it wraps.
@@ -89,12 +89,12 @@ func TestSettingWithoutCapability(t *testing.T) {
 			why := lim.node.Report().Ineligible
 			return strings.Contains(why, "synchronous_mode") && strings.Contains(why, "use_slots")
 		})
-		require.True(t, lim.reports(problem.CapabilityMissing, "SyncReplication"))
+		require.True(t, lim.reports(problemcode.CapabilityMissing, "SyncReplication"))
 		require.Equal(t, http.StatusOK, patch(lim, `{"loop_wait": 1}`).Code, "other settings can still be changed")
 
 		require.Equal(t, http.StatusOK, patch(lim, `{"synchronous_mode": false, "postgresql": {"use_slots": false}}`).Code)
 		b.until("limited is eligible again", 20*time.Second, func() bool {
-			return lim.node.Report().Ineligible == "" && !lim.reports(problem.CapabilityMissing)
+			return lim.node.Report().Ineligible == "" && !lim.reports(problemcode.CapabilityMissing)
 		})
 	})
 }

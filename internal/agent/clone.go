@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 func (n *Node) clone(ctx context.Context, t *task, src postgres.Source) error {
@@ -23,7 +23,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source) error {
 		return err
 	}
 	return n.inbox.RunInLoop(ctx, func() error {
-		n.problems.Set(problem.CloneFallback, failed, "repair the method that failed, or remove it from create_replica_methods")
+		n.problems.Set(problemcode.CloneFallback, failed, "repair the method that failed, or remove it from create_replica_methods")
 		n.walAvailability.ResetAfterClone()
 		if src.SystemID != "" {
 			// Set the new system identifier now. Otherwise the next observation would see it change and discard the

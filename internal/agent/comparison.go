@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -51,7 +52,7 @@ func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
 	c := &n.comparison
 	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
 		interval := idleComparisonInterval
-		isUnsettled := c.result.Error != "" || problem.DegradationCause(c.result.Differences) != ""
+		isUnsettled := c.result.Error != "" || problemcode.DegradationCause(c.result.Differences) != ""
 		if isUnsettled || c.replayed != n.server.Replayed {
 			interval = comparisonInterval
 		}
@@ -161,7 +162,7 @@ func (n *Node) requestComparison(ctx context.Context, m cluster.Member) (api.Com
 func (n *Node) publishDegradation(ctx context.Context, differences []problem.Problem) {
 	before := n.problems.All()
 	n.problems.ReplaceForSource(component.SourceComparison,
-		slices.DeleteFunc(slices.Clone(differences), func(p problem.Problem) bool { return !p.Code.Degrades() }))
+		slices.DeleteFunc(slices.Clone(differences), func(p problem.Problem) bool { return !problemcode.Degrades(p.Code) }))
 	after := n.problems.All()
 	if slices.Equal(before, after) {
 		return

@@ -7,26 +7,27 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // dataTaskProblems maps the tasks that create or repair the data directory to the problems that their failures raise.
 var dataTaskProblems = map[policy.TaskKind]problem.Problem{
-	policy.TaskClone: {Code: problem.CloneFailed, Cause: "clone",
+	policy.TaskClone: {Code: problemcode.CloneFailed, Cause: "clone",
 		Remedy: "correct the error; if it names no cause, check the source's pg_hba and max_wal_senders, the " +
 			"replication credentials and free disk space; pgregent keeps retrying"},
-	policy.TaskRewind: {Code: problem.RewindFailed, Cause: "rewind",
+	policy.TaskRewind: {Code: problemcode.RewindFailed, Cause: "rewind",
 		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
-	policy.TaskRelink: {Code: problem.UpgradeStepFailed, Cause: "relinking",
+	policy.TaskRelink: {Code: problemcode.UpgradeStepFailed, Cause: "relinking",
 		Remedy: "correct the error; pgregent retries, and clones the member once a primary of the new version runs"},
-	policy.TaskSwitchVersion: {Code: problem.UpgradeStepFailed, Cause: "switching to the new version",
+	policy.TaskSwitchVersion: {Code: problemcode.UpgradeStepFailed, Cause: "switching to the new version",
 		Remedy: "correct the error; pgregent keeps retrying"},
-	policy.TaskRollBackUpgrade: {Code: problem.UpgradeStepFailed, Cause: "rolling back the upgrade",
+	policy.TaskRollBackUpgrade: {Code: problemcode.UpgradeStepFailed, Cause: "rolling back the upgrade",
 		Remedy: "correct the error; pgregent keeps retrying"},
-	policy.TaskInstallCopy: {Code: problem.RestoreStepFailed, Cause: "installing the restored copy",
+	policy.TaskInstallCopy: {Code: problemcode.RestoreStepFailed, Cause: "installing the restored copy",
 		Remedy: "correct the error; pgregent retries, and rewinds or clones the member once a restored primary runs"},
-	policy.TaskInitdb: {Code: problem.InitdbFailed, Cause: "bootstrap",
+	policy.TaskInitdb: {Code: problemcode.InitdbFailed, Cause: "bootstrap",
 		Remedy: "check the bootstrap section of the configuration file and the data directory; pgregent keeps retrying"},
 }
 
@@ -37,11 +38,11 @@ const remedyBootstrap = "correct the cause and restart the agent"
 func (t *tasks) reportDataProblems() {
 	switch missing := t.server.Incomplete; {
 	case missing != "":
-		t.problems.Set(problem.DataDirIncomplete,
+		t.problems.Set(problemcode.DataDirIncomplete,
 			"the data directory is incomplete ("+missing+"), so this member is not started, promoted or cloned from",
 			"mount the missing file system, or run `pgregent reinit` if its files are lost")
-	case t.problems.Has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
-		t.problems.Clear(problem.DataDirIncomplete)
+	case t.problems.Has(problemcode.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
+		t.problems.Clear(problemcode.DataDirIncomplete)
 		t.LastOutcome.retries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
@@ -76,7 +77,7 @@ func (n *Node) reportAbandonedBootstrap() {
 	if n.bootstrap.FailureReason != "" && !n.store.Initialize.Valid() {
 		text = n.bootstrap.FailureReason
 	}
-	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
+	n.problems.Set(problemcode.BootstrapFailed, text, remedyBootstrap)
 }
 
 // reportChangedScope publishes that the member's data belongs to another scope, until the new one is initialized. A
@@ -88,7 +89,7 @@ func (n *Node) reportChangedScope() {
 		remedy = "set scope back to " + former + " and restart the agent; if the change is intended, start all members under the " +
 			"new scope, or stop this agent and delete dcs-state.json in its state directory"
 	}
-	n.problems.Set(problem.ScopeChanged, cause, remedy)
+	n.problems.Set(problemcode.ScopeChanged, cause, remedy)
 }
 
 // invalidPassword is the SQLSTATE for a wrong or expired password.
@@ -111,8 +112,8 @@ func (n *Node) reportRefusedReplicationConnection() {
 	if strings.Contains(refused, invalidPassword) {
 		remedy = "resolve the problem password_rejected first"
 	}
-	n.problems.Set(problem.ReplicationRefused, refused, remedy)
-	n.problems.Set(problem.LeaderCertificateInvalid, unverified,
+	n.problems.Set(problemcode.ReplicationRefused, refused, remedy)
+	n.problems.Set(problemcode.LeaderCertificateInvalid, unverified,
 		"check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication")
 }
 

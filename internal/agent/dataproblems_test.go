@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestCertificateError(t *testing.T) {
@@ -30,9 +30,9 @@ func TestRestoredBackupAdviceEndsWithLeader(t *testing.T) {
 	var v policy.View
 	v.Server.Restore.Present = true
 	reportRestoredData(p, v, policy.Decision{Reason: policy.ReasonRestored, Detail: "a backup was restored; promote it"})
-	require.True(t, p.Has(problem.BackupRestored))
+	require.True(t, p.Has(problemcode.BackupRestored))
 
 	v.Cluster.Leader.Name = "b"
 	reportRestoredData(p, v, policy.Decision{Reason: policy.ReasonNotStreaming})
-	require.False(t, p.Has(problem.BackupRestored))
+	require.False(t, p.Has(problemcode.BackupRestored))
 }

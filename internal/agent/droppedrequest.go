@@ -3,6 +3,7 @@ package agent
 import (
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -17,5 +18,5 @@ func (w *requests) reportDroppedRequest(code problem.Code, cause string) {
 }
 
 func (w *requests) clearDroppedRequest() {
-	w.problems.Clear(problem.RestartDropped, problem.ReinitDropped)
+	w.problems.Clear(problemcode.RestartDropped, problemcode.ReinitDropped)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // duplicateMemberDetector detects another node that runs under this node's name. Run finds such a node through its REST
@@ -28,12 +28,12 @@ func (t *publisher) detectDuplicateMember(m cluster.Member, session string) {
 	case wrote && ownVersion.Session == session && m.Session != "" && m.Session != session && m.Key.Version != r.lastKeyVersion:
 		r.lastKeyVersion, r.writeCount, r.lastWriteAt = m.Key.Version, r.writeCount+1, now
 		if r.writeCount >= duplicateWriteThreshold {
-			t.problems.Set(problem.DuplicateMember,
+			t.problems.Set(problemcode.DuplicateMember,
 				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.self.Name, t.self.Scope),
 				"stop one of the two nodes and give it another name")
 		}
 	case r.writeCount > 0 && now-r.lastWriteAt >= duplicateProblemRetention:
 		*r = duplicateMemberDetector{}
-		t.problems.Clear(problem.DuplicateMember)
+		t.problems.Clear(problemcode.DuplicateMember)
 	}
 }

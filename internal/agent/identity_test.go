@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // impersonated is a server from which an outside server streams under a name, and acknowledges all WAL.
@@ -75,7 +75,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				require.Greater(t, window, 5*time.Second, "the window is shorter than documented")
 				b.until("commits do not wait for the name", 5*time.Second, func() bool {
 					return !strings.Contains(leader.fake.State().SyncStandbyNames, standby.name) &&
-						leader.reports(problem.SyncStandbyUnverified, standby.name)
+						leader.reports(problemcode.SyncStandbyUnverified, standby.name)
 				})
 				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncStandbyNames != "")
 
@@ -83,7 +83,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 				b.until("the standby is synchronous again", 20*time.Second, func() bool {
 					commit()
-					return isVoter() && !leader.reports(problem.SyncStandbyUnverified, standby.name)
+					return isVoter() && !leader.reports(problemcode.SyncStandbyUnverified, standby.name)
 				})
 			})
 		})

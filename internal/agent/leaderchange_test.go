@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // linesWith returns the log lines of the nodes that contain text.
@@ -31,7 +31,7 @@ func linesWith(text string, nodes ...*bubbleNode) (lines []string) {
 func warningsOf(nodes ...*bubbleNode) []string {
 	all := slices.Concat(linesWith("level=WARN", nodes...), linesWith("level=ERROR", nodes...))
 	return slices.DeleteFunc(all, func(line string) bool {
-		return strings.Contains(line, string(problem.FenceDegraded)) || strings.Contains(line, "patroni.dynamic.json")
+		return strings.Contains(line, string(problemcode.FenceDegraded)) || strings.Contains(line, "patroni.dynamic.json")
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -30,7 +31,7 @@ func (l *lockable) Observe(ctx context.Context) postgres.Status {
 	st := l.Controller.Observe(ctx)
 	if l.hung.Load() {
 		return postgres.Status{At: st.At, Data: st.Data, Control: st.Control, Err: context.DeadlineExceeded,
-			Problems: []problem.Problem{{Code: problem.PostgresUnresponsive, Cause: "timeout"}}}
+			Problems: []problem.Problem{{Code: problemcode.PostgresUnresponsive, Cause: "timeout"}}}
 	}
 	if !l.locked.Load() {
 		return st

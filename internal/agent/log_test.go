@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // blockedHandler is a log handler that blocks until may is closed.
@@ -44,7 +44,7 @@ func TestLogHandlerThatNeverReturns(t *testing.T) {
 			require.Same(t, old, b.leader())
 		}
 		require.Equal(t, epoch, old.node.Report().Epoch)
-		require.True(t, old.reports(problem.LogBlocked), old.node.Report().Problems)
+		require.True(t, old.reports(problemcode.LogBlocked), old.node.Report().Problems)
 		old.cancel()
 		took := b.until("the other member is the leader", 10*time.Second, func() bool {
 			l := b.leader()

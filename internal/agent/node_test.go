@@ -36,8 +36,8 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // hosts is a set of host names that is safe for concurrent use.
@@ -549,7 +549,7 @@ func TestCallbacksAreRetried(t *testing.T) {
 			}), callbacks.Options{Name: "dns", ReapplyOnRenewal: true})}
 		b.start("a")
 		b.until("healthy", 20*time.Second, b.healthy)
-		shown := func() bool { return b.nodes["a"].reports(problem.CallbackFailed, "dns") }
+		shown := func() bool { return b.nodes["a"].reports(problemcode.CallbackFailed, "dns") }
 		b.until("the problem is reported", 10*time.Second, shown)
 		broken.Store(false)
 		b.until("the callback succeeds", time.Minute, func() bool { return !shown() })

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -46,7 +47,7 @@ func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 				fault(a.fake, "PANIC: no space")
 				a.fake.Process().Signal(syscall.SIGKILL)
 				b.until("the problem is reported", 10*time.Second, func() bool {
-					return a.reports(problem.PostgresNotRunning, "PANIC: no space")
+					return a.reports(problemcode.PostgresNotRunning, "PANIC: no space")
 				})
 				fault(a.fake, "")
 				b.until("the problem clears", time.Minute, func() bool {
@@ -76,7 +77,7 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 		old.fake.Process().Signal(syscall.SIGKILL)
 		took := b.until("another member is the leader", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 3*time.Second)
-		require.True(t, old.reports(problem.PostgresNotRunning, "postmaster.pid holds no process number"))
+		require.True(t, old.reports(problemcode.PostgresNotRunning, "postmaster.pid holds no process number"))
 		before := len(old.fake.Calls())
 		<-time.After(time.Minute)
 		tries := 0
@@ -111,10 +112,10 @@ func TestFullDisk(t *testing.T) {
 				l := b.leader()
 				return l != nil && l != old && b.healthy()
 			})
-			require.True(t, old.reports(problem.DiskFull, "/wal"), old.node.Report().Problems)
+			require.True(t, old.reports(problemcode.DiskFull, "/wal"), old.node.Report().Problems)
 			disk(old, postgres.Disk{Free: 33 << 20, ReadOnly: full.ReadOnly, NoFiles: full.NoFiles})
 			<-time.After(10 * time.Second)
-			require.True(t, old.reports(problem.DiskFull, "/wal"), "recovery requires twice the minimum free space")
+			require.True(t, old.reports(problemcode.DiskFull, "/wal"), "recovery requires twice the minimum free space")
 			disk(old, postgres.Disk{Free: 100 << 20})
 			b.until("the problem clears", 20*time.Second, func() bool {
 				return len(old.node.Report().Problems) == 0 && old.node.Report().Ineligible == ""
@@ -184,7 +185,7 @@ func TestNoLeaderIsReported(t *testing.T) {
 				n.store.Inject(memory.Hang, 0)
 			}
 		}
-		b.until("the problem is reported", time.Minute, func() bool { return left.reports(problem.NoLeader, "votes") })
+		b.until("the problem is reported", time.Minute, func() bool { return left.reports(problemcode.NoLeader, "votes") })
 		require.Equal(t, string(policy.ReasonWaitVotes), left.node.Report().Reason)
 		b.down.Clear()
 		b.thaw()

@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // beginPromote starts the promotion task. PostgreSQL writes the promotion's ID to the new history file, so the
@@ -76,8 +76,8 @@ func (t *tasks) trackPromotionProgress() {
 			slow = "promotion is waiting for WAL replay, which is making progress"
 		}
 	}
-	t.problems.Set(problem.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
-	t.problems.Set(problem.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
+	t.problems.Set(problemcode.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
+	t.problems.Set(problemcode.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
 }
 
 // promotionStalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -309,7 +310,7 @@ func (n *Node) localMember() cluster.Member {
 		Site:                 n.cfg.Site,
 		NoVote:               n.failsafe.VoterStateLost(),
 		Incomplete:           s.Incomplete != "",
-		Degraded:             problem.DegradationCause(n.problems.All()),
+		Degraded:             problemcode.DegradationCause(n.problems.All()),
 		DiskFull:             n.server.DiskProblem != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
 		DiskFailed:           n.diskFailed(),
@@ -398,7 +399,7 @@ func (n *Node) stateAndRole() (state, role string) {
 	switch {
 	case s.Responding, s.RunsAsPrimary():
 		return cluster.StateRunning, role
-	case s.LockedOut != "", problem.Find(s.Problems, problem.PostgresUnresponsive).Code != "":
+	case s.LockedOut != "", problem.Find(s.Problems, problemcode.PostgresUnresponsive).Code != "":
 		return cluster.StateUnknown, role
 	case isStarting(s) || kind == policy.TaskStartPrimary || kind == policy.TaskStartReplica:
 		return cluster.StateStarting, role

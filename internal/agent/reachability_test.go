@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // A member whose REST API is unreachable reports that, and no other member does.
@@ -26,14 +26,14 @@ func TestUnreachableMemberReportsProblem(t *testing.T) {
 func failTwoPolls(t *testing.T, b *bubble, n *bubbleNode) {
 	for range 2 {
 		b.down.set(true, n.name)
-		b.until("the problem is reported", 6*time.Minute, func() bool { return n.reports(problem.APIUnreachable) })
-		require.True(t, n.reports(problem.APIUnreachable, "http://"+n.name+"/patroni", "connection refused"), n.node.Report().Problems)
+		b.until("the problem is reported", 6*time.Minute, func() bool { return n.reports(problemcode.APIUnreachable) })
+		require.True(t, n.reports(problemcode.APIUnreachable, "http://"+n.name+"/patroni", "connection refused"), n.node.Report().Problems)
 		<-time.After(10 * time.Minute)
 		for _, other := range b.nodes {
-			require.Equal(t, other == n, other.reports(problem.APIUnreachable), other.name)
+			require.Equal(t, other == n, other.reports(problemcode.APIUnreachable), other.name)
 		}
 		b.down.set(false, n.name)
-		b.until("the problem clears", time.Minute, func() bool { return !n.reports(problem.APIUnreachable) })
+		b.until("the problem clears", time.Minute, func() bool { return !n.reports(problemcode.APIUnreachable) })
 	}
 	require.Equal(t, 2, strings.Count(n.logged.String(), "condition=api_unreachable cause="), "logged once per occurrence")
 }
@@ -48,7 +48,7 @@ func TestNeverServed(t *testing.T) {
 		b.start("a")
 		b.start("b")
 		b.until("both members report the problem", 80*time.Second, func() bool {
-			return b.nodes["a"].reports(problem.APIUnreachable) && b.nodes["b"].reports(problem.APIUnreachable)
+			return b.nodes["a"].reports(problemcode.APIUnreachable) && b.nodes["b"].reports(problemcode.APIUnreachable)
 		})
 	})
 }
@@ -64,10 +64,10 @@ func TestAddressOfAnother(t *testing.T) {
 			b.start(name)
 		}
 		b.until("c reports the problem", 80*time.Second, func() bool {
-			return b.nodes["c"].reports(problem.APIUnreachable, "http://b/patroni", `"b"`, `"demo"`)
+			return b.nodes["c"].reports(problemcode.APIUnreachable, "http://b/patroni", `"b"`, `"demo"`)
 		})
-		require.False(t, b.nodes["b"].reports(problem.APIUnreachable))
-		require.False(t, b.nodes["a"].reports(problem.APIUnreachable))
+		require.False(t, b.nodes["b"].reports(problemcode.APIUnreachable))
+		require.False(t, b.nodes["a"].reports(problemcode.APIUnreachable))
 	})
 }
 
@@ -81,7 +81,7 @@ func TestAnotherScope(t *testing.T) {
 		b.start("a")
 		b.start("b")
 		b.until("the problem is reported", 80*time.Second, func() bool {
-			return b.nodes["a"].reports(problem.APIUnreachable, "scope") && b.nodes["b"].reports(problem.APIUnreachable, "scope")
+			return b.nodes["a"].reports(problemcode.APIUnreachable, "scope") && b.nodes["b"].reports(problemcode.APIUnreachable, "scope")
 		})
 	})
 }
@@ -101,7 +101,7 @@ func TestDepartedMemberIsNotUnreachable(t *testing.T) {
 		b.down.set(false, gone.name)
 		b.start(gone.name)
 		b.until("healthy", time.Minute, b.healthy)
-		require.NotContains(t, gone.logged.String(), string(problem.APIUnreachable))
+		require.NotContains(t, gone.logged.String(), string(problemcode.APIUnreachable))
 	})
 }
 

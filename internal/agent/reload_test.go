@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -24,14 +25,14 @@ func TestReload(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"name waits", "citus is ignored"}, messages)
 	require.Len(t, n.problems.All(), 1)
-	require.Equal(t, problem.AgentRestartRequired, n.problems.All()[0].Code)
+	require.Equal(t, problemcode.AgentRestartRequired, n.problems.All()[0].Code)
 	require.Equal(t, "name waits", n.problems.All()[0].Cause)
 
 	failure = errors.New("scope is missing\nname is missing")
 	_, err = n.Reload(ctx)
 	require.EqualError(t, err, "scope is missing; name is missing")
 	require.Len(t, n.problems.All(), 2)
-	require.Equal(t, problem.LocalConfigInvalid, n.problems.All()[1].Code)
+	require.Equal(t, problemcode.LocalConfigInvalid, n.problems.All()[1].Code)
 	require.Contains(t, n.problems.All()[1].Cause, "scope is missing; name is missing")
 
 	next, failure = settings.ReloadResult{Tags: cluster.Tags{"a": "1"}}, nil

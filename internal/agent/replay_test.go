@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestPausedReplayIsReported(t *testing.T) {
@@ -17,7 +17,7 @@ func TestPausedReplayIsReported(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		standby := b.replica()
-		reported := func() bool { return standby.reports(problem.ReplayPaused) }
+		reported := func() bool { return standby.reports(problemcode.ReplayPaused) }
 
 		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.ReplayPaused = true })
 		<-time.After(5 * time.Second) // fake time
@@ -34,7 +34,7 @@ func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		standby := b.replica()
-		reported := func() bool { return standby.reports(problem.ReplayBlocked) }
+		reported := func() bool { return standby.reports(problemcode.ReplayBlocked) }
 
 		standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.ReplayLag = true, 100 })
 		b.until("the stall is reported", 20*time.Second, reported)

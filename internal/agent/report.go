@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -102,8 +103,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.ReplaceForSource(component.SourceDCS, n.store.Problems())
 	n.problems.ReplaceForSource(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
-	n.problems.Set(problem.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
-	n.problems.Set(problem.LogBlocked, describeBlockedLogHandler(n.log),
+	n.problems.Set(problemcode.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
+	n.problems.Set(problemcode.LogBlocked, describeBlockedLogHandler(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant()
 	slots, archived := n.slots.PositionsToPublish()
@@ -295,7 +296,7 @@ func (r *report) reportWaitingForDCS(err error) {
 	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
 	r.log.Warn("waiting for the DCS", "error", cause)
 	problems := []problem.Problem{{
-		Code:   problem.DCSUnreachable,
+		Code:   problemcode.DCSUnreachable,
 		Cause:  "PostgreSQL is not started until the DCS responds: " + cause,
 		Remedy: "check the DCS servers and the network, or correct the DCS settings and restart the agent",
 	}}

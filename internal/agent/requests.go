@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // requests holds the operators' pending requests. They are not persisted.
@@ -160,11 +160,11 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 	case policy.RequestScheduled:
 		w.ScheduledRestart = nil
 		if !a.Unneeded {
-			w.reportDroppedRequest(problem.RestartDropped, "the scheduled restart was not carried out: "+a.Why)
+			w.reportDroppedRequest(problemcode.RestartDropped, "the scheduled restart was not carried out: "+a.Why)
 		}
 	case policy.RequestReinit:
 		w.PendingReinit = nil
-		w.reportDroppedRequest(problem.ReinitDropped, api.ReinitDroppedPrefix+a.Why)
+		w.reportDroppedRequest(problemcode.ReinitDropped, api.ReinitDroppedPrefix+a.Why)
 	}
 }
 

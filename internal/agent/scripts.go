@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Scripts runs the operator's pre_promote and before_stop hooks during planned role changes. Fencing never waits for a
@@ -93,7 +93,7 @@ func (s *scripts) configureScripts() {
 		if now.done, now.err = true, err; err != nil {
 			text = "pre_promote and before_stop do not run because applying the dynamic configuration failed: " + err.Error()
 		}
-		s.problems.Set(problem.ScriptsFailed, text, "correct the implementation of Config.Scripts")
+		s.problems.Set(problemcode.ScriptsFailed, text, "correct the implementation of Config.Scripts")
 	})
 	s.host.Await(ctx, scriptsConfigureTimeout, func() bool { return now.done })
 }

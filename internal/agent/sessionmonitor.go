@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -134,19 +135,19 @@ func (m *sessionMonitor) view() policy.Sessions {
 // reportProblem raises or clears the problem. A server that rejects the agent's only session, or its password, has been
 // reported by the controller.
 func (m *sessionMonitor) reportProblem(problems *component.Problems) {
-	isReported := problems.Has(problem.LoginFailed) || problems.Has(problem.PasswordRejected)
+	isReported := problems.Has(problemcode.LoginFailed) || problems.Has(problemcode.PasswordRejected)
 	p := problem.Problem{Remedy: m.last.Remedy}
 	switch {
 	case !m.isConfirmed:
 	case m.last.Outcome == postgres.SessionFailed:
-		p.Code = problem.NewSessionsFail
+		p.Code = problemcode.NewSessionsFail
 		p.Cause = "new sessions fail: " + m.last.Cause
 	case isReported:
 	case m.last.Outcome == postgres.SessionBlocked:
-		p.Code = problem.NewSessionsBlocked
+		p.Code = problemcode.NewSessionsBlocked
 		p.Cause = "new sessions are blocked: " + m.last.Cause
 	case m.last.Outcome == postgres.SessionRejected:
-		p.Code = problem.NewSessionsRejected
+		p.Code = problemcode.NewSessionsRejected
 		p.Cause = "the agent cannot open a new session: " + m.last.Cause
 	}
 	problems.ReplaceForSource(component.SourceSessions, []problem.Problem{p})

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // probedServer is a server whose new sessions have the result that a test sets.
@@ -94,12 +94,12 @@ func TestLeaderHandsOverToMemberWhoseSessionsWork(t *testing.T) {
 		old, preferred, working := b.leader(), b.others()[0], b.others()[1]
 		old.failSessions(incurableFault, true)
 		preferred.failSessions(busyServer, true) // It is not degraded, and its name sorts first.
-		b.until("reported", 15*time.Second, func() bool { return old.reports(problem.NewSessionsFail) })
+		b.until("reported", 15*time.Second, func() bool { return old.reports(problemcode.NewSessionsFail) })
 		require.Equal(t, http.StatusOK, old.healthCheck("/primary"))
 
 		took := b.until("handed over", time.Minute, func() bool { return b.leader() == working })
 		require.Greater(t, took, 30*time.Second)
-		b.until("reported again", time.Minute, func() bool { return b.healthy() && old.reports(problem.NewSessionsFail) })
+		b.until("reported again", time.Minute, func() bool { return b.healthy() && old.reports(problemcode.NewSessionsFail) })
 		require.Equal(t, http.StatusServiceUnavailable, old.healthCheck("/replica"))
 		require.Equal(t, http.StatusOK, preferred.healthCheck("/replica"))
 
@@ -152,7 +152,7 @@ func TestServerIsRestartedOnce(t *testing.T) {
 		n := b.leader()
 		n.failSessions(curableFault, false)
 		b.until("cured", time.Minute, func() bool { return n.startsSinceFault() == 1 && b.healthy() })
-		require.False(t, n.reports(problem.NewSessionsFail))
+		require.False(t, n.reports(problemcode.NewSessionsFail))
 
 		<-time.After(time.Minute)
 		n.failSessions(curableFault, true)

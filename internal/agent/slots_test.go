@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // A permanent logical slot reaches every replica through staggered restarts. It follows its consumer there, also during
@@ -274,9 +274,9 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 			<-time.After(10 * time.Second)
 		}
 		free(100 << 30)
-		require.False(t, leader.reports(problem.SlotsFillingDisk, "forgotten"))
+		require.False(t, leader.reports(problemcode.SlotsFillingDisk, "forgotten"))
 		free(9 << 30)
-		require.True(t, leader.reports(problem.SlotsFillingDisk, "forgotten"), leader.node.Report().Problems)
+		require.True(t, leader.reports(problemcode.SlotsFillingDisk, "forgotten"), leader.node.Report().Problems)
 		require.Empty(t, leader.node.Report().Ineligible)
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // Settings that keep commits from waiting despite synchronous_mode are reported.
@@ -19,7 +19,7 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
-		shown := func() bool { return l.reports(problem.SynchronousCommitOff, "is local") }
+		shown := func() bool { return l.reports(problemcode.SynchronousCommitOff, "is local") }
 		const lowered = `"postgresql":{"parameters":{"synchronous_commit":"local"}}}`
 		b.writeConfig(timing + `"synchronous_mode":true,` + lowered)
 		b.until("the problem is reported", 10*time.Second, shown)
@@ -34,12 +34,12 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
 		b.until("the effective value is reported", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return m.AsyncCommit && l.reports(problem.SynchronousCommitOff, "is off")
+			return m.AsyncCommit && l.reports(problemcode.SynchronousCommitOff, "is off")
 		})
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.SyncCommit = "on" })
 		b.until("the problem clears", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return !m.AsyncCommit && !l.reports(problem.SynchronousCommitOff, "is off")
+			return !m.AsyncCommit && !l.reports(problemcode.SynchronousCommitOff, "is off")
 		})
 
 		require.NotContains(t, l.node.Report().Counters, "commit_waits_cancelled_total")
@@ -65,9 +65,9 @@ func TestNoSyncTagIsReported(t *testing.T) {
 
 		excluded := "nosync excludes " + replica.name
 		b.writeConfig(config + `}`)
-		b.until("the tag is reported", time.Minute, func() bool { return l.reports(problem.NoSyncStandby, excluded) })
+		b.until("the tag is reported", time.Minute, func() bool { return l.reports(problemcode.NoSyncStandby, excluded) })
 		b.writeConfig(config + `,"synchronous_mode_strict":true}`)
-		b.until("the tag is reported in strict mode", time.Minute, func() bool { return l.reports(problem.CommitsBlocked, excluded) })
+		b.until("the tag is reported in strict mode", time.Minute, func() bool { return l.reports(problemcode.CommitsBlocked, excluded) })
 	})
 }
 
@@ -81,12 +81,12 @@ func TestNoSyncStandbyIsReportedUntilCommitsWait(t *testing.T) {
 		replica.cancel()
 		require.NoError(t, <-replica.done)
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"synchronous_mode":true}`)
-		reported := func() bool { return l.reports(problem.NoSyncStandby, "") }
+		reported := func() bool { return l.reports(problemcode.NoSyncStandby, "") }
 		b.until("the problem is reported", time.Minute, reported)
 
 		l.fake.DelayMethod("SetSyncStandbys", 3*time.Second)
 		b.start(replica.name)
-		b.until("the cause changes", time.Minute, func() bool { return l.reports(problem.NoSyncStandby, "synchronous_standby_names") })
+		b.until("the cause changes", time.Minute, func() bool { return l.reports(problemcode.NoSyncStandby, "synchronous_standby_names") })
 		b.until("the problem clears", time.Minute, func() bool { return !reported() })
 		require.NotEmpty(t, l.fake.State().SyncStandbyNames)
 	})

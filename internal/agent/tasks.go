@@ -19,9 +19,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // tasks holds the running task and the outcome of the previous one.
@@ -200,16 +200,16 @@ func (t *tasks) reportPostgresDown() {
 	const remedy = "check the PostgreSQL log and correct the error; pgregent keeps trying to start it"
 	switch {
 	case t.server.Responding && running:
-		t.problems.Clear(problem.PostgresNotRunning)
+		t.problems.Clear(problemcode.PostgresNotRunning)
 		if t.Current == nil {
 			t.LastOutcome.retries = t.LastOutcome.retries.WithServerResponse(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
-		t.problems.Clear(problem.PostgresNotRunning)
+		t.problems.Clear(problemcode.PostgresNotRunning)
 	case t.server.ExitReason != "" && !running:
-		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
+		t.problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
 	case t.Current == nil && errors.As(t.LastOutcome.err, &start):
-		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
+		t.problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
 	if t.server.ReportFullDisks() {
 		t.LastOutcome.retries = nil // Retry immediately what failed for lack of space.

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // timing holds the timing settings of the dynamic configuration.
@@ -133,7 +133,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 		b.set(timing{TTL: 60, LoopWait: 10, RetryTimeout: 10, FailsafeMode: true})
 		require.Zero(t, b.outage(3*time.Minute), b.status())
 		require.Same(t, server, l.fake.Process())
-		require.True(t, l.reports(problem.TTLTooLong, "40s"))
+		require.True(t, l.reports(problemcode.TTLTooLong, "40s"))
 		b.nodes["a"].cancel()
 		b.nodes["b"].cancel()
 		require.NoError(t, <-b.nodes["a"].done)

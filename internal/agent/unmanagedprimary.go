@@ -4,7 +4,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // reportUnmanagedPrimary reports a primary whose agent has disappeared during a pause, if this standby still streams
@@ -23,6 +23,6 @@ func reportUnmanagedPrimary(p *component.Problems, v policy.View, c policy.Confi
 		cause = "the agent of " + record.Holder + " stopped during a pause, but standbys still stream from its PostgreSQL, " +
 			"which is not fenced and may accept writes"
 	}
-	p.Set(problem.UnmanagedPrimary, cause, "start the agent of "+record.Holder+", or stop its PostgreSQL before a failover; "+
+	p.Set(problemcode.UnmanagedPrimary, cause, "start the agent of "+record.Holder+", or stop its PostgreSQL before a failover; "+
 		"if its machine is gone, wait for wal_receiver_timeout")
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 func (b *bubble) writeConfig(value string) {
@@ -39,7 +39,7 @@ func TestUnusableConfigurationIsHarmless(t *testing.T) {
 		b.until("archiving is enabled", 20*time.Second, archiving)
 		b.writeConfig(timing + `"max_timelines_history":5,"maximum_lag_on_failover":77,"postgresql":{"parameters":["archive_mode: on"]}}`)
 		b.until("the problem is reported", 10*time.Second, func() bool {
-			return n.reports(problem.DynamicConfigInvalid, "postgresql.parameters")
+			return n.reports(problemcode.DynamicConfigInvalid, "postgresql.parameters")
 		})
 		b.until("the valid settings are applied", 10*time.Second, func() bool { return n.node.Report().MaxLag == 77 })
 		<-time.After(10 * time.Second)
@@ -60,7 +60,7 @@ func TestUnusableConfigurationIsHarmless(t *testing.T) {
 		require.NotContains(t, n.fake.Settings().Parameters, "work_mem", "null must remove the setting")
 		b.writeConfig(`[]`)
 		b.until("an unparsable configuration is reported", 10*time.Second, func() bool {
-			return n.reports(problem.DynamicConfigInvalid)
+			return n.reports(problemcode.DynamicConfigInvalid)
 		})
 		b.writeConfig(timing + `"postgresql":{}}`)
 		b.until("the problem clears", 10*time.Second, func() bool { return shown() == "" })
@@ -76,7 +76,7 @@ func TestNoClusterFromUnusableSettings(t *testing.T) {
 		b.start("a")
 		a := b.nodes["a"]
 		b.until("the cause is reported", 10*time.Second, func() bool {
-			return a.reports(problem.BootstrapConfigInvalid, "loop_wait", `"2s"`)
+			return a.reports(problemcode.BootstrapConfigInvalid, "loop_wait", `"2s"`)
 		})
 		<-time.After(10 * time.Second)
 		require.True(t, b.absent("initialize", cluster.KeyConfig))

@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // blockingPeers ignore their context and never return.
@@ -83,7 +83,7 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		next := b.replica()
 		b.leader().node.Stop()
-		b.until("the problem is reported", time.Minute, func() bool { return next.reports(problem.PromotionStalled) })
+		b.until("the problem is reported", time.Minute, func() bool { return next.reports(problemcode.PromotionStalled) })
 	})
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // buildPolicyView assembles the policy's input from all components.
@@ -169,7 +169,7 @@ func (n *Node) ineligibleReason() string {
 		}
 	}
 	for _, p := range n.diskProblems() {
-		if p.Code == problem.DiskFailed { // A leader must be able to commit, and to restart PostgreSQL.
+		if p.Code == problemcode.DiskFailed { // A leader must be able to commit, and to restart PostgreSQL.
 			why = append(why, p.Cause)
 		}
 	}
@@ -194,7 +194,7 @@ func (n *Node) missingScriptsMessage() string {
 
 // preferOtherLeaderReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) preferOtherLeaderReason() string {
-	if cause := n.problems.Cause(problem.DiskFailed); cause != "" { // This includes the disk of the embedded etcd.
+	if cause := n.problems.Cause(problemcode.DiskFailed); cause != "" { // This includes the disk of the embedded etcd.
 		return cause
 	}
 	if n.server.DiskProblem != "" {

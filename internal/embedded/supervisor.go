@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -248,7 +249,7 @@ func (s *Supervisor) start() (*process, error) {
 
 func (s *Supervisor) reportFailure(err error) {
 	p := &problem.Problem{
-		Code:   problem.EmbeddedEtcdDown,
+		Code:   problemcode.EmbeddedEtcdDown,
 		Cause:  "the embedded etcd is not running: " + err.Error(),
 		Remedy: "it is restarted automatically; if that keeps failing, see " + s.config.LogFile(),
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -121,7 +122,7 @@ func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCh
 // failsNewSessions reports whether the server cannot start a session for any client. That takes a standby out of service. A
 // primary stays in it, because a load balancer would end the sessions that can still commit, and has no other server for them.
 func failsNewSessions(r *Report) bool {
-	return problem.Find(r.ProblemDetails, problem.NewSessionsFail).Code != ""
+	return problem.Find(r.ProblemDetails, problemcode.NewSessionsFail).Code != ""
 }
 
 // leaderLSN returns the leader's last known WAL position. It ignores stale data from the DCS.

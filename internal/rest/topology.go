@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -211,7 +212,7 @@ func ownTopologyRole(r *Report, now time.Time) topology.Role {
 // isImpairedStandby reports whether a new session would probably be refused, wait, or read stale data. The lag does not reveal
 // stalled replay while the primary writes little.
 func isImpairedStandby(r *Report) bool {
-	blocksSessions := problem.Find(r.ProblemDetails, problem.NewSessionsBlocked).Code != ""
+	blocksSessions := problem.Find(r.ProblemDetails, problemcode.NewSessionsBlocked).Code != ""
 	return r.Server.NearlyFull || blocksSessions || r.ReplayStall >= maxReplayStall
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -34,7 +35,7 @@ func TestStandbyReportsThatItIsImpaired(t *testing.T) {
 		"brief stall": {func(r *Report) { r.ReplayStall = time.Second }, false},
 		"stalled":     {func(r *Report) { r.ReplayStall = maxReplayStall }, true},
 		"full":        {func(r *Report) { r.Server.NearlyFull = true }, true},
-		"blocked":     {func(r *Report) { r.ProblemDetails = []problem.Problem{{Code: problem.NewSessionsBlocked}} }, true},
+		"blocked":     {func(r *Report) { r.ProblemDetails = []problem.Problem{{Code: problemcode.NewSessionsBlocked}} }, true},
 	} {
 		r := &Report{Name: "pg2", State: cluster.StateRunning, Role: cluster.RoleReplica,
 			Server: postgres.Status{Responding: true, Role: postgres.RoleReplica, Streaming: true}}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -61,7 +62,7 @@ func (a *API) awaitVerificationPublished(ctx context.Context, damaged bool) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		if reported := problem.Find(a.node.Report().ProblemDetails, problem.DataDamaged).Code != ""; reported == damaged {
+		if reported := problem.Find(a.node.Report().ProblemDetails, problemcode.DataDamaged).Code != ""; reported == damaged {
 			return
 		}
 		<-tick.C

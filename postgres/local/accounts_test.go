@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -106,7 +107,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p.sql("ALTER ROLE admin PASSWORD 'newer'")
 	lose()
 	if st := p.Observe(t.Context()); st.Responding ||
-		!strings.Contains(problem.Find(st.Problems, problem.PasswordRejected).Remedy, "correct it in the configuration") {
+		!strings.Contains(problem.Find(st.Problems, problemcode.PasswordRejected).Remedy, "correct it in the configuration") {
 		t.Errorf("with an old password: %v, %v", st.Err, st.Problems)
 	}
 	next.Superuser.Password, next.Rewind.Password = "newer", "newer"

@@ -3,6 +3,7 @@ package local
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/problem"
@@ -14,7 +15,7 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 	passwordBlocks := func(account pgclient.Account) bool {
 		rejected := s.client.IsPasswordRejected(account)
 		reported := slices.ContainsFunc(st.Problems, func(p problem.Problem) bool {
-			return p.Code == problem.PasswordRejected && p.Subject == account.String()
+			return p.Code == problemcode.PasswordRejected && p.Subject == account.String()
 		})
 		return reported && rejected
 	}
@@ -24,9 +25,9 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 	}
 	if st.Responding && st.Role == postgres.RoleReplica && isLockedOut {
 		// The agent's open session still works, so nothing else would report that a new one cannot log in.
-		st.Problems = append(st.Problems, problem.Problem{Code: problem.PromotionBlocked,
+		st.Problems = append(st.Problems, problem.Problem{Code: problemcode.PromotionBlocked,
 			Cause:  "a promotion needs a new session, and PostgreSQL rejects the superuser's password",
-			Remedy: "correct the password; see " + string(problem.PasswordRejected)})
+			Remedy: "correct the password; see " + string(problemcode.PasswordRejected)})
 	}
 	if p := s.streamFailureTracker.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {
 		st.Problems = append(st.Problems, p)

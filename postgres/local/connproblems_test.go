@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -122,7 +123,7 @@ func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 	r.must(err)
 	postgrestest.Start(t, command)
 	r.awaitStatus("reported", func(st postgres.Status) bool {
-		return strings.Contains(problem.Find(st.Problems, problem.LoginFailed).Cause, "refused TLS")
+		return strings.Contains(problem.Find(st.Problems, problemcode.LoginFailed).Cause, "refused TLS")
 	})
 }
 
@@ -137,7 +138,7 @@ func TestStreamErrorIsReported(t *testing.T) {
 		postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: primary.port, Slot: "replica"})
 	reports := func(want string) {
 		replica.awaitStatus(want, func(st postgres.Status) bool {
-			return strings.Contains(problem.Find(st.Problems, problem.NotStreaming).String(), want)
+			return strings.Contains(problem.Find(st.Problems, problemcode.NotStreaming).String(), want)
 		})
 	}
 

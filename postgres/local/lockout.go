@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -67,14 +68,14 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 	case rejected && (persistent || st.Data == postgres.DataReady):
 		st.LockedOut = cause
 		l.problem = problem.Problem{
-			Code: problem.LoginFailed,
+			Code: problemcode.LoginFailed,
 			Cause: fmt.Sprintf("PostgreSQL is running, but the agent cannot use it as user %q (%s)",
 				s.client.WorkingCredentials(pgclient.Superuser).Username, cause),
 			Remedy: remedy,
 		}
-	case persistent && l.problem.Code != problem.PostgresUnresponsive: // the text of a network error varies; the first one is kept
+	case persistent && l.problem.Code != problemcode.PostgresUnresponsive: // the text of a network error varies; the first one is kept
 		l.problem = problem.Problem{
-			Code:   problem.PostgresUnresponsive,
+			Code:   problemcode.PostgresUnresponsive,
 			Cause:  "PostgreSQL is running, but does not respond to the agent (" + cause + ")",
 			Remedy: remedy,
 		}

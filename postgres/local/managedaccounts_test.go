@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -125,9 +126,9 @@ func TestAgentDatabaseIsRestored(t *testing.T) {
 		r.must(pgsql.Exec(t.Context(), admin, damage))
 		r.must(pgsql.Exec(t.Context(), admin, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'postgres'"))
 		st := r.until("the agent uses template1", func(st postgres.Status) bool {
-			return st.Responding && problem.Find(st.Problems, problem.SessionRejected).Cause != ""
+			return st.Responding && problem.Find(st.Problems, problemcode.SessionRejected).Cause != ""
 		})
-		remedy := strings.Split(problem.Find(st.Problems, problem.SessionRejected).Remedy, "`")
+		remedy := strings.Split(problem.Find(st.Problems, problemcode.SessionRejected).Remedy, "`")
 		require.Len(t, remedy, 3, damage)
 		r.must(pgsql.Exec(t.Context(), admin, remedy[1]))
 

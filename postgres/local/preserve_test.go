@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -70,7 +71,7 @@ func TestRewindPreservesFiles(t *testing.T) {
 			}
 			reported := func() bool {
 				return slices.ContainsFunc(a.Observe(t.Context()).Problems,
-					func(p problem.Problem) bool { return p.Code == problem.RelationFilesMissing })
+					func(p problem.Problem) bool { return p.Code == problemcode.RelationFilesMissing })
 			}
 			require.Equal(t, []int64{1}, sizes("rewound/*/notes"))
 			require.Equal(t, damaged, reported())

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -36,12 +37,12 @@ func TestRejectedSessions(t *testing.T) {
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
 		st := r.until("the server responds", func(st postgres.Status) bool { return st.Responding })
-		if cause := problem.Find(st.Problems, problem.SessionRejected).Cause; !strings.Contains(cause, c.wantCause) || (cause == "") != (c.wantCause == "") {
+		if cause := problem.Find(st.Problems, problemcode.SessionRejected).Cause; !strings.Contains(cause, c.wantCause) || (cause == "") != (c.wantCause == "") {
 			t.Errorf("%s: reported %q", c.statement, cause)
 		}
 		r.sql(c.back)
 		r.sql("SELECT 1")
-		if cause := problem.Find(r.Observe(t.Context()).Problems, problem.SessionRejected).Cause; cause != "" {
+		if cause := problem.Find(r.Observe(t.Context()).Problems, problemcode.SessionRejected).Cause; cause != "" {
 			t.Errorf("%s: still reported %q", c.back, cause)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
@@ -54,14 +55,14 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 	var found []problem.Problem
 	if r.Fsync == "off" {
 		found = append(found, problem.Problem{
-			Code:   problem.FsyncOff,
+			Code:   problemcode.FsyncOff,
 			Cause:  "fsync is off, so a machine crash can lose acknowledged commits or corrupt the database",
 			Remedy: "set fsync to on",
 		})
 	}
 	if r.FullPageWrites == "off" {
 		found = append(found, problem.Problem{
-			Code:   problem.FullPageWritesOff,
+			Code:   problemcode.FullPageWritesOff,
 			Cause:  "full_page_writes is off, so a machine crash can leave torn pages",
 			Remedy: "set full_page_writes to on, unless the file system writes pages atomically",
 		})
@@ -76,7 +77,7 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 			names = append(names, fmt.Sprintf("%d more", more))
 		}
 		found = append(found, problem.Problem{
-			Code: problem.SynchronousCommitOverridden,
+			Code: problemcode.SynchronousCommitOverridden,
 			Cause: "synchronous_commit is off or local for " + strings.Join(names, ", ") +
 				": these commits do not wait for a standby, so a failover can lose them",
 			Remedy: "if that is not intended, run `" + strings.Join(resets, "; ") + "` on the primary",
@@ -94,7 +95,7 @@ func (l *sqlObserver) writeBlockingProblems(ctx context.Context, s *Server, row 
 	}
 	if row.ReadOnly && l.parameterSourceFile(ctx, "default_transaction_read_only") != "" {
 		found = append(found, problem.Problem{
-			Code:   problem.DefaultReadOnly,
+			Code:   problemcode.DefaultReadOnly,
 			Cause:  "default_transaction_read_only is on, so clients cannot write unless they override it",
 			Remedy: "turn it off if that is not intended",
 		})
@@ -104,7 +105,7 @@ func (l *sqlObserver) writeBlockingProblems(ctx context.Context, s *Server, row 
 		// SetSyncStandbys.
 		if file := l.parameterSourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.dir.SyncStandbysFileName() {
 			found = append(found, problem.Problem{
-				Code: problem.SyncStandbyNamesUnmet,
+				Code: problemcode.SyncStandbyNamesUnmet,
 				Cause: fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in %s, "+
 					"and too few of these standbys are streaming", row.SyncNames, file),
 				Remedy: "correct the setting, or remove it and use synchronous_mode",

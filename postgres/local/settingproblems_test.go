@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -33,7 +34,7 @@ func TestDurabilityRisksAreReported(t *testing.T) {
 		r.must(err)
 		found := r.Observe(t.Context()).Problems
 		require.Len(t, found, 1)
-		text := problem.Find(found, problem.SynchronousCommitOverridden).Cause
+		text := problem.Find(found, problemcode.SynchronousCommitOverridden).Cause
 		for _, want := range []string{"role loader,", "database template1", "role app in database postgres"} {
 			require.Contains(t, text, want)
 		}
@@ -48,8 +49,8 @@ func TestDurabilityRisksAreReported(t *testing.T) {
 		r.must(err)
 		found = r.Observe(t.Context()).Problems
 		require.Len(t, found, 2)
-		require.NotZero(t, problem.Find(found, problem.FsyncOff))
-		require.NotZero(t, problem.Find(found, problem.FullPageWritesOff))
+		require.NotZero(t, problem.Find(found, problemcode.FsyncOff))
+		require.NotZero(t, problem.Find(found, problemcode.FullPageWritesOff))
 	}
 }
 
@@ -63,8 +64,8 @@ func TestWriteBlockers(t *testing.T) {
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, time.Minute,
 		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
-	require.NotZero(t, problem.Find(found, problem.SyncStandbyNamesUnmet))
-	require.NotZero(t, problem.Find(found, problem.DefaultReadOnly))
+	require.NotZero(t, problem.Find(found, problemcode.SyncStandbyNamesUnmet))
+	require.NotZero(t, problem.Find(found, problemcode.DefaultReadOnly))
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, time.Minute,

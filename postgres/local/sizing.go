@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -77,7 +78,7 @@ func (s *Server) sizingProblems(st postgres.Status) []problem.Problem {
 func compareSizing(configured, actual postgres.Sizing) (found []problem.Problem) {
 	report := func(setting, what string, configured, actual uint64, remedy string) {
 		found = append(found, problem.Problem{
-			Code:    problem.MachineResized,
+			Code:    problemcode.MachineResized,
 			Subject: setting,
 			Cause: fmt.Sprintf("PostgreSQL is sized for %s of %s, but the machine has %s", pgsettings.FormatSize(configured), what,
 				pgsettings.FormatSize(actual)),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -62,8 +63,8 @@ func TestRejectedPasswordFallsBackToSocket(t *testing.T) {
 
 	r.start(postgres.RoleReplica, settings, postgres.Upstream{})
 	st := r.awaitStatus("the standby responds", func(st postgres.Status) bool { return st.Responding })
-	require.NotEmpty(t, problem.Find(st.Problems, problem.PasswordRejected).Code)
-	require.Empty(t, problem.Find(st.Problems, problem.PromotionBlocked).Code)
+	require.NotEmpty(t, problem.Find(st.Problems, problemcode.PasswordRejected).Code)
+	require.Empty(t, problem.Find(st.Problems, problemcode.PromotionBlocked).Code)
 	require.Equal(t, settings.Parameters["unix_socket_directories"], r.SuperuserConnParams()["host"])
 	r.must(r.Promote(t.Context(), "", 0))
 	r.must(r.Checkpoint(t.Context()))

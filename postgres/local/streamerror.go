@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -81,7 +82,7 @@ func (e *streamFailureTracker) problem() problem.Problem {
 	switch {
 	case e.lastLoggedError == "" && e.idle:
 		return problem.Problem{
-			Code:   problem.NotStreaming,
+			Code:   problemcode.NotStreaming,
 			Cause:  "this replica does not stream, and no error was found in PostgreSQL's log",
 			Remedy: "check for a restore_command or WAL receiver process that hangs, and check the network",
 		}
@@ -102,5 +103,5 @@ func (e *streamFailureTracker) problem() problem.Problem {
 	case strings.Contains(e.lastLoggedError, "timeline"), strings.Contains(e.lastLoggedError, "identifier differs"):
 		remedy = "if it persists, run `pgregent reinit`"
 	}
-	return problem.Problem{Code: problem.NotStreaming, Cause: "this replica cannot stream (" + e.lastLoggedError + ")", Remedy: remedy}
+	return problem.Problem{Code: problemcode.NotStreaming, Cause: "this replica cannot stream (" + e.lastLoggedError + ")", Remedy: remedy}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Verify reads the relation files of the running server and compares them with those of its peers, to which it connects
-// as the rewind user. Observe reports damage as problem.DataDamaged, also after a restart, until Clone replaces the data or
+// as the rewind user. Observe reports damage as problemcode.DataDamaged, also after a restart, until Clone replaces the data or
 // a complete verification finds none.
 //
 // Verify is safe for concurrent use; verifications run one at a time. Pass it as rest.Options.Verify to make it available

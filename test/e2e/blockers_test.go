@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -115,7 +115,7 @@ func TestLeaderWithoutInodes(t *testing.T) {
 	require.ErrorIs(t, err, syscall.ENOSPC)
 	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.IsPrimary))
 	rig.Eventually(t, time.Minute, "the cause is reported", func() bool {
-		return primary.HasProblem(problem.DiskFull,
+		return primary.HasProblem(problemcode.DiskFull,
 			"inodes")
 	})
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "junk")))

@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -154,7 +154,7 @@ func (c *checkedCluster) faults() []brokenCluster {
 			rig.Eventually(t, checkWait, "the agent is locked out", func() bool {
 				_, err := conn.Exec(t.Context(), "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
 				require.NoError(t, err)
-				return c.pg3.HasProblem(problem.LoginFailed)
+				return c.pg3.HasProblem(problemcode.LoginFailed)
 			})
 			return func() { c.run("reload", c.Scope, "pg3", "--force") }
 		},

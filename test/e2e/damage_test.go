@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -99,6 +99,6 @@ func TestRewindToDamagedLeader(t *testing.T) {
 	require.NoDirExists(t, old.DataDir+".pgregent/rewound", "the WAL explains everything else")
 	rig.Eventually(t, wait, "check reports the damage", func() bool {
 		out, _, _ := tool("", rig.ProgramPath("pgregent"), "check", "-c", old.ConfigFile)
-		return strings.Contains(out, string(problem.RelationFilesMissing))
+		return strings.Contains(out, string(problemcode.RelationFilesMissing))
 	})
 }

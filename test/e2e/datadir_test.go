@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -69,13 +69,13 @@ func TestStandbyIdentity(t *testing.T) {
 	}
 	t.Cleanup(stopOther)
 	rig.Eventually(t, wait, "the name is reported and no longer counts", func() bool {
-		return leader.HasProblem(problem.SyncStandbyUnverified, name) && !hasSyncStandby(c) &&
+		return leader.HasProblem(problemcode.SyncStandbyUnverified, name) && !hasSyncStandby(c) &&
 			!strings.Contains(onPrimary(t, c, "SHOW synchronous_standby_names"), "orders-db-2")
 	})
 
 	stopOther()
 	rig.Eventually(t, wait, "the standby is synchronous again", func() bool {
-		return hasSyncStandby(c) && leader.ProblemCleared(problem.SyncStandbyUnverified)
+		return hasSyncStandby(c) && leader.ProblemCleared(problemcode.SyncStandbyUnverified)
 	})
 	onPrimary(t, c, "INSERT INTO t VALUES (1)")
 }
@@ -100,18 +100,18 @@ func TestStandbyWithoutTablespace(t *testing.T) {
 
 	standby.Start()
 	rig.Eventually(t, wait, "the failed clone is reported", func() bool {
-		return standby.HasProblem(problem.CloneFailed, mountPoint)
+		return standby.HasProblem(problemcode.CloneFailed, mountPoint)
 	})
 	require.NoError(t, os.Remove(obstacle))
 	inService := func() bool {
-		cleared := standby.ProblemCleared(problem.CloneFailed) && standby.ProblemCleared(problem.DataDirIncomplete)
+		cleared := standby.ProblemCleared(problemcode.CloneFailed) && standby.ProblemCleared(problemcode.DataDirIncomplete)
 		return cleared && standby.IsStreaming() && hasSyncStandby(c)
 	}
 	rig.Eventually(t, wait, "the standby is in service", inService)
 
 	require.NoError(t, os.Rename(mountPoint, mountPoint+".disk"))
 	rig.Eventually(t, wait, "the standby is stopped and reported", func() bool {
-		return standby.HasProblem(problem.DataDirIncomplete, mountPoint) && len(standby.ServerPIDs()) == 0 &&
+		return standby.HasProblem(problemcode.DataDirIncomplete, mountPoint) && len(standby.ServerPIDs()) == 0 &&
 			!hasSyncStandby(c)
 	})
 	require.NoError(t, os.Rename(mountPoint+".disk", mountPoint))

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -87,7 +87,7 @@ func TestFullDisk(t *testing.T) {
 		ballast := fill(t, disk, leave)
 		took := rig.Eventually(t, 60*time.Second, "the member with free space is the leader", b.IsPrimary)
 		t.Logf("%d bytes free: failover after %v", leave, took)
-		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.HasProblem(problem.DiskFull) })
+		rig.Eventually(t, 20*time.Second, "the full disk is reported", func() bool { return a.HasProblem(problemcode.DiskFull) })
 		require.NoError(t, os.Remove(ballast))
 		t.Logf("healthy %v after space was freed", c.AwaitHealthy(90*time.Second))
 		rig.Eventually(t, 20*time.Second, "all problems clear", func() bool { return len(a.Problems()) == 0 })

@@ -13,8 +13,8 @@ import (
 
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -214,7 +214,7 @@ func TestUpgradeByOtherTools(t *testing.T) {
 
 		u.primary.Start()
 		rig.Eventually(t, 60*time.Second, "the upgraded primary is the leader", u.primary.IsPrimary)
-		rig.Eventually(t, 60*time.Second, "the old standby stays out", func() bool { return standby.HasProblem(problem.SystemIDMismatch) })
+		rig.Eventually(t, 60*time.Second, "the old standby stays out", func() bool { return standby.HasProblem(problemcode.SystemIDMismatch) })
 		standby.Stop()
 		u.replaceData(standby, "")
 		u.useNewBinaries(standby)
@@ -243,13 +243,13 @@ func TestUpgradeByOtherTools(t *testing.T) {
 
 		old.Start()
 		rig.Eventually(t, 60*time.Second, "the old primary waits for its successor", func() bool {
-			return old.Reason() == policy.ReasonWaitMembers && old.HasProblem(problem.NoLeader, "--candidate "+old.Name)
+			return old.Reason() == policy.ReasonWaitMembers && old.HasProblem(problemcode.NoLeader, "--candidate "+old.Name)
 		})
 		u.primary.Start()
 		// The old primary has written the keys back, and the upgraded one has replaced them with its newer copy.
 		rig.Eventually(t, 60*time.Second, "the pause is back", func() bool { return u.primary.Reason() == policy.ReasonPaused })
 		runPgregent(t, u.primary, "resume")
-		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problem.SystemIDMismatch) })
+		rig.Eventually(t, 60*time.Second, "the old primary stays out", func() bool { return old.HasProblem(problemcode.SystemIDMismatch) })
 		require.Equal(t, u.primary, u.AwaitLeader())
 
 		// A leader that was stopped without a successor does not wait.

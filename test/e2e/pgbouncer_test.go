@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/testing/testserver/bouncerserver"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -265,7 +265,7 @@ func TestPooledClientsSurviveSwitchover(t *testing.T) {
 				require.NoError(t, err)
 				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
-			shown := func() bool { return c.AwaitLeader().HasProblem(problem.CallbackFailed, name) }
+			shown := func() bool { return c.AwaitLeader().HasProblem(problemcode.CallbackFailed, name) }
 			rig.Eventually(t, 20*time.Second, "the problem is reported", shown)
 			t.Log(c.AwaitLeader().Problems())
 			away.back()

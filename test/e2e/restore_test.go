@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -128,7 +128,7 @@ func TestRestore(t *testing.T) {
 		r.restore(first, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		first.Start()
 		rig.Eventually(t, 40*time.Second, "the remedy is reported", func() bool {
-			return first.HasProblem(problem.BackupRestored, "pgregent failover --candidate pg1 --force")
+			return first.HasProblem(problemcode.BackupRestored, "pgregent failover --candidate pg1 --force")
 		})
 		require.False(t, first.IsPrimary())
 		t.Log(rig.Pgregent(t).MustRun(first, "failover", "--candidate", "pg1", "--force"))
@@ -151,7 +151,7 @@ func TestRestore(t *testing.T) {
 			})
 		}
 		// The last leader may have stopped before it published its archive position. A new base backup is then advised.
-		if !first.HasProblem(problem.ArchiveGap) || len(first.Problems()) != 1 {
+		if !first.HasProblem(problemcode.ArchiveGap) || len(first.Problems()) != 1 {
 			require.Empty(t, first.Problems())
 		}
 		for _, d := range r.OtherNodes(first) {
@@ -166,7 +166,7 @@ func TestRestore(t *testing.T) {
 		r.restore(second, "recovery_target_name = 'before'")
 		second.Start()
 		paused := func() bool {
-			return second.HasProblem(problem.BackupRestored, "paused", "failover --candidate "+second.Name)
+			return second.HasProblem(problemcode.BackupRestored, "paused", "failover --candidate "+second.Name)
 		}
 		rig.Eventually(t, 40*time.Second, "the paused recovery is reported", paused)
 		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
@@ -195,7 +195,7 @@ func TestRestore(t *testing.T) {
 		r.restore(d, "recovery_target_name = 'before'", "recovery_target_action = 'promote'")
 		d.Start()
 		rig.Eventually(t, 40*time.Second, "the member reports the data directory and leaves it untouched", func() bool {
-			return d.HasProblem(problem.BackupRestored)
+			return d.HasProblem(problemcode.BackupRestored)
 		})
 		require.FileExists(t, filepath.Join(d.DataDir, "recovery.signal"))
 		require.Zero(t, d.PostmasterPID())

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -50,7 +50,7 @@ func TestRollback(t *testing.T) {
 	rig.Eventually(t, wait, "the rolled-back member runs read-only and reports why", func() bool {
 		member, _ := r.State().Member(primary.Name)
 		return member.State == cluster.StateRunning && primary.Reason() == policy.ReasonRolledBack &&
-			primary.HasProblem(problem.WALRolledBack, "failover --candidate "+primary.Name)
+			primary.HasProblem(problemcode.WALRolledBack, "failover --candidate "+primary.Name)
 	})
 	require.False(t, primary.IsPrimary())
 	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -62,7 +62,7 @@ func TestRotation(t *testing.T) {
 	ask("ALTER ROLE replicator PASSWORD 'rep-2'")
 	for _, n := range c.Nodes {
 		rig.Eventually(t, 40*time.Second, "the authentication failure is reported", func() bool {
-			return n.HasProblem(problem.PasswordRejected, "replicator")
+			return n.HasProblem(problemcode.PasswordRejected, "replicator")
 		})
 	}
 	require.Equal(t, "reload scheduledreload scheduled", change("rep-secret", "rep-2"))
@@ -86,7 +86,7 @@ func TestRotation(t *testing.T) {
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
 	rig.Eventually(t, 20*time.Second, "the authentication failure is reported", func() bool {
-		return l.HasProblem(problem.PasswordRejected, `"postgres"`)
+		return l.HasProblem(problemcode.PasswordRejected, `"postgres"`)
 	})
 	require.False(t, rig.Await(8*time.Second, func() bool {
 		return r.IsPrimary() || l.PostmasterPID() != postmaster

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -70,10 +70,10 @@ func TestStoppedProcesses(t *testing.T) {
 	awaitSQL(t, admin, synchronous+" = '"+healthy.Name+"'")
 	t.Logf("stopped WAL receiver: outage %v", w.AwaitLongestOutage(began, time.Minute))
 	rig.Eventually(t, time.Minute, "the standby is reported", func() bool {
-		return primary.HasProblem(problem.SyncStandbyStalled, stalled.Name)
+		return primary.HasProblem(problemcode.SyncStandbyStalled, stalled.Name)
 	})
 	resume()
-	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return primary.ProblemCleared(problem.SyncStandbyStalled) })
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return primary.ProblemCleared(problemcode.SyncStandbyStalled) })
 	c.AwaitReady() // The switchover needs the candidate in the sync key.
 
 	suspendProcess(t, primary, "checkpointer")

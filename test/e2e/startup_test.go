@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -22,7 +22,7 @@ func TestSignalsWhileWaitingForDCS(t *testing.T) {
 	n.ReplaceInConfig(right, wrong)
 	start := func() {
 		n.Start()
-		rig.Eventually(t, time.Minute, "the agent waits for the DCS", func() bool { return n.HasProblem(problem.DCSUnreachable) })
+		rig.Eventually(t, time.Minute, "the agent waits for the DCS", func() bool { return n.HasProblem(problemcode.DCSUnreachable) })
 	}
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGUSR2} {
 		start()
@@ -36,5 +36,5 @@ func TestSignalsWhileWaitingForDCS(t *testing.T) {
 	n.ReplaceInConfig(wrong, right)
 	require.NoError(t, n.Cmd.Process.Signal(syscall.SIGHUP))
 	rig.Eventually(t, 2*time.Minute, "the member is the primary", n.IsPrimary)
-	require.True(t, n.ProblemCleared(problem.AgentRestartRequired))
+	require.True(t, n.ProblemCleared(problemcode.AgentRestartRequired))
 }

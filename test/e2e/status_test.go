@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -24,7 +24,7 @@ func TestDaemonWaitsForDCS(t *testing.T) {
 		node.Start()
 		rig.Eventually(t, time.Minute, "the outage is reported", func() bool {
 			all := node.Problems()
-			return len(all) == 1 && all[0].Code == problem.DCSUnreachable
+			return len(all) == 1 && all[0].Code == problemcode.DCSUnreachable
 		})
 	}
 
@@ -86,7 +86,7 @@ func TestLockedOutAgent(t *testing.T) {
 	runSQL(t, session, "SELECT pg_reload_conf()")
 	rig.Eventually(t, time.Minute, "the agent is locked out", func() bool {
 		runSQL(t, session, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pgregent'")
-		return node.HasProblem(problem.LoginFailed, "pg_hba.conf")
+		return node.HasProblem(problemcode.LoginFailed, "pg_hba.conf")
 	})
 	awaitListed("pg_hba.conf rejects connection")
 	rig.Eventually(t, time.Minute, "/primary responds with 200", node.IsPrimary)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -99,7 +99,7 @@ func TestStrayTimeline(t *testing.T) {
 			require.NoError(r.t, err)
 			require.NoError(r.t, os.WriteFile(filepath.Join(standby.DataDir, "pg_wal", "00000002.history"), history, 0o600))
 			standby.Start()
-			rig.Eventually(r.t, 2*time.Minute, "the timeline is reported", func() bool { return leader.HasProblem(problem.StrayTimeline) })
+			rig.Eventually(r.t, 2*time.Minute, "the timeline is reported", func() bool { return leader.HasProblem(problemcode.StrayTimeline) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -160,7 +160,7 @@ func TestTimelineCollision(t *testing.T) {
 
 	old.Start() // It looks for the segments of timeline 2 in the archive first.
 	r.requireOwnRows()
-	rig.Eventually(t, 2*time.Minute, "the collision is reported", func() bool { return leader.HasProblem(problem.TimelineCollision) })
+	rig.Eventually(t, 2*time.Minute, "the collision is reported", func() bool { return leader.HasProblem(problemcode.TimelineCollision) })
 	failures := r.sql(leader, "SELECT failed_count FROM pg_stat_archiver")
 	r.sql(leader, "SELECT pg_switch_wal()")
 	rig.Eventually(t, 2*time.Minute, "archiving is refused", func() bool {

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -83,7 +83,7 @@ func TestStandbyLost(t *testing.T) {
 			t.Logf("both standbys failed: write outage %v", took)
 			require.Less(t, took, 4*time.Second)
 			rig.Eventually(t, 10*time.Second, "the missing synchronous standby is reported", func() bool {
-				return l.HasProblem(problem.NoSyncStandby)
+				return l.HasProblem(problemcode.NoSyncStandby)
 			})
 		} else {
 			rig.Eventually(t, 10*time.Second, "writes fail", func() bool { return w.Failures() > 0 })

@@ -13,8 +13,8 @@ import (
 
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -325,7 +325,7 @@ func TestMajorUpgradeKeepsMember(t *testing.T) {
 		for _, d := range c.OtherNodes(kept) {
 			d.Stop()
 		}
-		rig.Eventually(t, upgradeTimeout, "the kept member reports the remedy", func() bool { return kept.HasProblem(problem.NoLeader) })
+		rig.Eventually(t, upgradeTimeout, "the kept member reports the remedy", func() bool { return kept.HasProblem(problemcode.NoLeader) })
 		require.Contains(t, unwrap(list(t, kept)), "pgregent upgrade --revert-to "+kept.Name)
 		require.Nil(t, c.Leader())
 		c.mustUpgrade("--revert-to", kept.Name)

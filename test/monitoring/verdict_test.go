@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -66,7 +67,7 @@ func documentedCodes(t *testing.T) (codes []problem.Code) {
 			codes = append(codes, problem.Code(match[1]))
 		}
 	}
-	require.Subset(t, codes, []problem.Code{"failover_impossible", problem.DiskFull})
+	require.Subset(t, codes, []problem.Code{"failover_impossible", problemcode.DiskFull})
 	slices.Sort(codes)
 	return slices.Compact(codes)
 }

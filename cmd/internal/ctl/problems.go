@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -63,7 +64,7 @@ func (s *session) printLocalMemberProblems(ctx context.Context) {
 func (s *session) printProblems(member string, problems []problem.Problem) {
 	a := s.app
 	for _, p := range problems {
-		if p.Code == problem.NotStreaming && s.status.InCutover {
+		if p.Code == problemcode.NotStreaming && s.status.InCutover {
 			continue // The primary is stopped on purpose.
 		}
 		a.printTableFootnote(" "+a.colorize(red, "Problem on "+member+":")+" ", s.adaptAdvice(causeAndCode(p)))

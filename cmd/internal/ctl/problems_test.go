@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -16,7 +17,7 @@ func TestProblemsDuringCutover(t *testing.T) {
 		s := sessionFor(t, "etcd3: {host: etcd}")
 		s.app.Out = &out
 		s.status.InCutover = inCutover
-		s.printProblems("pg3", []problem.Problem{{Code: problem.NotStreaming}, {Code: problem.DiskFull}})
+		s.printProblems("pg3", []problem.Problem{{Code: problemcode.NotStreaming}, {Code: problemcode.DiskFull}})
 		return out.String()
 	}
 	require.NotContains(t, printed(true), "not_streaming")

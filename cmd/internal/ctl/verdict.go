@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -34,7 +35,7 @@ func (a *app) printHealthFindings(o health.Overview, described ...problem.Code) 
 func isRedundantFinding(o health.Overview, f health.Finding) bool {
 	i := slices.IndexFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == f.Member })
 	if i < 0 {
-		return f.Code == problem.NoLeader
+		return f.Code == problemcode.NoLeader
 	}
 	m := o.Members[i]
 	isSame := func(p problem.Problem) bool { return p.Code == f.Code }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -236,14 +237,14 @@ func (w *worker) problem() problem.Problem {
 	case w.NoRetry || w.newestEvent == nil:
 	case w.lastError != "":
 		return problem.Problem{
-			Code:    problem.CallbackFailed,
+			Code:    problemcode.CallbackFailed,
 			Subject: w.Name,
 			Cause:   fmt.Sprintf("callback %s failed for role %s: %s", w.Name, w.newestEvent.Role, w.lastError),
 			Remedy:  "correct the error, because clients may still be routed by the previous role; pgregent keeps retrying",
 		}
 	case w.callRunning && time.Since(w.callStartedAt) > stallThreshold:
 		return problem.Problem{
-			Code:    problem.CallbackStalled,
+			Code:    problemcode.CallbackStalled,
 			Subject: w.Name,
 			Cause: fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.newestEvent.Role,
 				w.callStartedAt.Format(time.TimeOnly)),

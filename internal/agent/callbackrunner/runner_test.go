@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -85,7 +86,7 @@ func TestRetriesUntilSuccess(t *testing.T) {
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		synctest.Wait()
 		require.Len(t, r.Problems(), 1)
-		failed := problem.Find(r.Problems(), problem.CallbackFailed)
+		failed := problem.Find(r.Problems(), problemcode.CallbackFailed)
 		require.Equal(t, "dns", failed.Subject)
 		require.Contains(t, failed.Cause, "SERVFAIL")
 		<-time.After(time.Hour)
@@ -145,8 +146,8 @@ func TestCallTimeout(t *testing.T) {
 		}, nil)
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		<-time.After(11 * time.Second)
-		require.Contains(t, problem.Find(r.Problems(), problem.CallbackFailed).Cause, "timed out after 2s")
-		require.Equal(t, "deaf", problem.Find(r.Problems(), problem.CallbackStalled).Subject)
+		require.Contains(t, problem.Find(r.Problems(), problemcode.CallbackFailed).Cause, "timed out after 2s")
+		require.Equal(t, "deaf", problem.Find(r.Problems(), problemcode.CallbackStalled).Subject)
 		r.Close(0)
 		close(release)
 	})
@@ -200,7 +201,7 @@ func TestSameProblem(t *testing.T) {
 		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
 		first := r.Problems()
-		require.Contains(t, problem.Find(first, problem.CallbackFailed).Cause, "read udp 10.0.0.9:53: connection refused")
+		require.Contains(t, problem.Find(first, problemcode.CallbackFailed).Cause, "read udp 10.0.0.9:53: connection refused")
 		<-time.After(time.Minute)
 		synctest.Wait()
 		require.Greater(t, tries, 2)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -16,12 +17,12 @@ func TestProblemIsLoggedWhenRaisedAndCleared(t *testing.T) {
 	var now time.Duration
 	p := Problems{log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Duration { return now }}
 
-	p.Set(problem.DiskFull, "full", "enlarge")
+	p.Set(problemcode.DiskFull, "full", "enlarge")
 	now += 42 * time.Second
-	p.Set(problem.DiskFull, "full", "enlarge")
-	require.Equal(t, []problem.Problem{{Code: problem.DiskFull, Cause: "full", Remedy: "enlarge"}}, p.All())
-	p.Set(problem.DiskFull, "", "enlarge")
-	p.Clear(problem.DiskFull, problem.NoLeader)
+	p.Set(problemcode.DiskFull, "full", "enlarge")
+	require.Equal(t, []problem.Problem{{Code: problemcode.DiskFull, Cause: "full", Remedy: "enlarge"}}, p.All())
+	p.Set(problemcode.DiskFull, "", "enlarge")
+	p.Clear(problemcode.DiskFull, problemcode.NoLeader)
 	require.Empty(t, p.All())
 
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
@@ -32,9 +33,9 @@ func TestProblemIsLoggedWhenRaisedAndCleared(t *testing.T) {
 
 func TestReplaceAffectsOnlyItsSource(t *testing.T) {
 	p := Problems{log: slog.New(slog.DiscardHandler), now: func() time.Duration { return 0 }}
-	dns := problem.Problem{Code: problem.CallbackFailed, Subject: "dns", Cause: "refused"}
-	vip := problem.Problem{Code: problem.CallbackFailed, Subject: "vip", Cause: "denied"}
-	disk := problem.Problem{Code: problem.DiskFull, Cause: "full"}
+	dns := problem.Problem{Code: problemcode.CallbackFailed, Subject: "dns", Cause: "refused"}
+	vip := problem.Problem{Code: problemcode.CallbackFailed, Subject: "vip", Cause: "denied"}
+	disk := problem.Problem{Code: problemcode.DiskFull, Cause: "full"}
 
 	p.ReplaceForSource(SourceDisks, []problem.Problem{disk})
 	p.ReplaceForSource(SourceCallbacks, []problem.Problem{vip, dns, {}})

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -156,7 +157,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		case isUnsupported && !errors.Is(s.ReadErr, versioned.ErrUnsupported):
 			s.log.Error("DCS state has an unsupported format; treating the DCS as unreachable", "error", err)
 		case s.ReadErr == nil && ctx.Err() == nil:
-			s.log.Warn("DCS is unreachable", "condition", string(problem.DCSUnreachable), "cause", component.OneLine(err.Error()),
+			s.log.Warn("DCS is unreachable", "condition", string(problemcode.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
 		s.ReadErr, s.ReadRefused, s.Closed = err, s.host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // A leader requests grants whenever a renewal is late, as it can be on any loaded machine. Such a grant outlasts a
@@ -65,7 +65,7 @@ func (f *Mode) ReportUnexpectedGrant() {
 	to, remaining := voter.ActiveGrant(now)
 	if to == "" || !f.config.FailsafeMode {
 		f.audit.stranger = grantee{}
-		f.problems.Clear(problem.UnexpectedFailsafeGrant)
+		f.problems.Clear(problemcode.UnexpectedFailsafeGrant)
 		return
 	}
 	grant := voter.State().Grant
@@ -81,10 +81,10 @@ func (f *Mode) ReportUnexpectedGrant() {
 		faults = append(faults, "is longer than ttl")
 	}
 	if len(faults) == 0 {
-		f.problems.Clear(problem.UnexpectedFailsafeGrant)
+		f.problems.Clear(problemcode.UnexpectedFailsafeGrant)
 		return
 	}
-	f.problems.Set(problem.UnexpectedFailsafeGrant,
+	f.problems.Set(problemcode.UnexpectedFailsafeGrant,
 		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
 			time.Duration(grant.TTL), to, strings.Join(faults, " and ")),
 		"wait if this member has just restarted or ttl was lowered; otherwise, restrict access to the REST API")

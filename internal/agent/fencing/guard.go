@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
@@ -237,7 +237,7 @@ func (g *Guard) UnresponsiveRemedy() string {
 		"directory and kill the guard, which restarts PostgreSQL", g.PID)
 }
 
-// DegradedRemedy is the remedy for problem.FenceDegraded.
+// DegradedRemedy is the remedy for problemcode.FenceDegraded.
 const DegradedRemedy = "provide the missing prerequisite (see docs/internals/arguments.md) and restart the agent and PostgreSQL"
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
@@ -246,7 +246,7 @@ func (g *Guard) logFenceMechanisms(st fence.State) {
 		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
 		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.OmitEmptyAttrs(
-			"condition", string(problem.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", DegradedRemedy)...)
+			"condition", string(problemcode.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", DegradedRemedy)...)
 	}
 }
 

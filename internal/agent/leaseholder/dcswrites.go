@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // dcsWriteHealth tracks whether the DCS accepts this member's writes. It is used for status only, never for decisions.
@@ -96,7 +96,7 @@ func (l *Holder) ReportDCSWriteFailures() {
 		text = "the DCS does not accept writes (" + f.cause + "), so this member cannot renew or acquire the lease, " +
 			"and its role and position in the DCS are out of date"
 	}
-	l.problems.Set(problem.DCSWriteFailed, text, "check the DCS's free space, quorum and permissions")
+	l.problems.Set(problemcode.DCSWriteFailed, text, "check the DCS's free space, quorum and permissions")
 }
 
 // FillDCSWriteStatus fills in the fields of r that describe writes to the DCS.

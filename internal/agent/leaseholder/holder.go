@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // Holder manages this node's side of the lease and its DCS session.
@@ -327,7 +327,7 @@ func (l *Holder) ttlCappedByDCS() time.Duration {
 		text = fmt.Sprintf("ttl is %v, but the DCS limits sessions to %v, which is used instead", ttl, most)
 		ttl = most
 	}
-	l.problems.Set(problem.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
+	l.problems.Set(problemcode.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
 	return ttl
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // FormerRemoteMonitor monitors the remote cluster that this one followed until it was promoted. A site that was
@@ -67,7 +67,7 @@ func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 	_, isLeader := f.lease.LatestEpoch()
 	isPromoted := isLeader && !f.config.StandbyCluster && f.server.Role == postgres.RolePrimary
 	if !isPromoted || to.Host == "" {
-		f.problems.Clear(problem.RemotePrimaryWritable)
+		f.problems.Clear(problemcode.RemotePrimaryWritable)
 		return
 	}
 	if to.Until.IsZero() {
@@ -108,5 +108,5 @@ func (f *FormerRemoteMonitor) handlePollResult(to remoteAddress, got postgres.Ti
 		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+
 			"`pgregent demote-cluster -c ITS-FILE --host %s --port %d`", host, port)
 	}
-	f.problems.Set(problem.RemotePrimaryWritable, cause, remedy)
+	f.problems.Set(problemcode.RemotePrimaryWritable, cause, remedy)
 }

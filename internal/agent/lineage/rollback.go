@@ -22,9 +22,9 @@ import (
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // RollbackDetector detects and remembers that this member or its primary has lost WAL. "Rolled-back data" in
@@ -163,21 +163,21 @@ func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markPrimaryOnRolledBackData(timeline)
 		} else {
-			r.problems.SetFromCauseAndRemedy(problem.WALRolledBack, policy.DescribeDataRollback(v))
-			r.problems.Clear(problem.AheadOfPrimary)
+			r.problems.SetFromCauseAndRemedy(problemcode.WALRolledBack, policy.DescribeDataRollback(v))
+			r.problems.Clear(problemcode.AheadOfPrimary)
 		}
 	case d.Finding == policy.FindingAheadOfPrimary:
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAheadOfPrimary(timeline)
-		r.problems.SetFromCauseAndRemedy(problem.AheadOfPrimary, d.Detail)
-		r.problems.Clear(problem.WALRolledBack)
+		r.problems.SetFromCauseAndRemedy(problemcode.AheadOfPrimary, d.Detail)
+		r.problems.Clear(problemcode.WALRolledBack)
 	case skippedWALCheck(d.Reason):
 	default:
 		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
-			r.problems.Clear(problem.WALRolledBack, problem.AheadOfPrimary)
+			r.problems.Clear(problemcode.WALRolledBack, problemcode.AheadOfPrimary)
 		}
 	}
 	if r.lineage.AheadOfPrimaryTimeline == 0 {

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // timelineProbeResult is what a member reported about its WAL over the replication protocol.
@@ -118,10 +118,10 @@ func (p *Poller) recordRemoteClusterStatus(got postgres.TimelineInfo, err error)
 func (p *Poller) reportMajorMismatch(err error) {
 	switch {
 	case errors.Is(err, postgres.ErrMajor):
-		p.problems.Set(problem.MajorVersionMismatch, "this member cannot join: "+err.Error(),
+		p.problems.Set(problemcode.MajorVersionMismatch, "this member cannot join: "+err.Error(),
 			"set postgresql.bin_dir to the leader's major version, or give this member its own scope")
 	case err == nil:
-		p.problems.Clear(problem.MajorVersionMismatch)
+		p.problems.Clear(problemcode.MajorVersionMismatch)
 	}
 }
 

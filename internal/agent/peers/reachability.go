@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // ReachabilityMonitor checks that members can reach each other's REST API before an election or failsafe mode depends
@@ -164,7 +164,7 @@ func (r *ReachabilityMonitor) reportProblem() {
 			break
 		}
 	}
-	r.problems.Set(problem.APIUnreachable, text,
+	r.problems.Set(problemcode.APIUnreachable, text,
 		"check firewalls, certificates and restapi.connect_address (in Go: serve rest.Handler at Config.APIURL)")
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Controller serializes the calls that change PostgreSQL, and applies settings.
@@ -78,8 +78,8 @@ func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, rol
 	}
 	refused := p.warnUnknownParameters(done.Rejected)
 	p.hasRejectedSettings = len(refused) > 0
-	p.problems.Clear(problem.SettingsNotApplied)
-	p.problems.Set(problem.SettingsRejected, describeRejectedSettings(refused), describeRemedies(refused))
+	p.problems.Clear(problemcode.SettingsNotApplied)
+	p.problems.Set(problemcode.SettingsRejected, describeRejectedSettings(refused), describeRemedies(refused))
 	return done, nil
 }
 
@@ -128,7 +128,7 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 			p.applyDue = true
 			return err
 		case err != nil:
-			p.problems.Set(problem.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
+			p.problems.Set(problemcode.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
 				"check free space and permissions in the configuration directory; pgregent keeps retrying")
 		case done.Changed:
 			reloaded()

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -186,14 +187,14 @@ func (s *Server) ReportFullDisks() (recovered bool) {
 		if what != "" {
 			cause := fmt.Sprintf("the file system of %s %s", disk.Path, what)
 			why = append(why, cause)
-			found = append(found, problem.Problem{Code: problem.DiskFull, Subject: disk.Name, Cause: cause,
+			found = append(found, problem.Problem{Code: problemcode.DiskFull, Subject: disk.Name, Cause: cause,
 				Remedy: "free space or repair the file system, or PostgreSQL will crash; never delete files in pg_wal"})
 		}
 	}
 	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
 		s.DiskProblem = strings.Join(why, "; ")
 		s.problems.ReplaceForSource(component.SourceDisks, found)
-		s.problems.Set(problem.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
+		s.problems.Set(problemcode.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
 			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
 				"max_slot_wal_keep_size limits the WAL that slots retain")
 	}
@@ -346,7 +347,7 @@ func (s *Server) problemsNotCausedByLeader(seen postgres.Status) []problem.Probl
 	if !s.store.LeaderIsStarting() {
 		return seen.Problems
 	}
-	return slices.DeleteFunc(slices.Clone(seen.Problems), func(p problem.Problem) bool { return p.Code == problem.NotStreaming })
+	return slices.DeleteFunc(slices.Clone(seen.Problems), func(p problem.Problem) bool { return p.Code == problemcode.NotStreaming })
 }
 
 // differenceAffectsDecision reports whether the difference between a and b can change a decision.

@@ -14,9 +14,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // BacklogArchiver archives the WAL that previous leaders had not archived when they failed, and publishes the archive
@@ -119,7 +119,7 @@ func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 		if a.timeline = 0; a.cancel != nil {
 			a.cancel() // A former leader must stop archiving, because as a replica it restores WAL from the archive.
 		}
-		a.problems.Clear(problem.ArchiveFailing, problem.ArchiveGap)
+		a.problems.Clear(problemcode.ArchiveFailing, problemcode.ArchiveGap)
 		return
 	}
 	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
@@ -153,10 +153,10 @@ func (a *BacklogArchiver) reportStall(isLeader bool) {
 		a.oldestPendingLSN, a.pendingSince = oldest, now
 	}
 	if oldest == 0 || now-a.pendingSince < archiveStallTimeout {
-		a.problems.Clear(problem.ArchiveStalled)
+		a.problems.Clear(problemcode.ArchiveStalled)
 		return
 	}
-	a.problems.Set(problem.ArchiveStalled,
+	a.problems.Set(problemcode.ArchiveStalled,
 		"WAL archiving has made no progress for at least a minute, so WAL accumulates in pg_wal and backups cannot be "+
 			"recovered past "+oldest.String(),
 		"check the archive; `pgregent check` shows what is wrong with a backup repository, and the PostgreSQL log has the error, if any")
@@ -170,7 +170,7 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	a.nextAttemptAt, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
 	if err != nil {
 		if a.backoff > archiveReportAfter {
-			a.problems.Set(problem.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
+			a.problems.Set(problemcode.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
 				"check the archive; pgregent keeps retrying")
 		}
 		return
@@ -182,13 +182,13 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	if len(missing) > 2 {
 		a.missingWALFiles = []string{missing[0], missing[len(missing)-1]}
 	}
-	a.problems.Clear(problem.ArchiveFailing)
+	a.problems.Clear(problemcode.ArchiveFailing)
 	cause := ""
 	if len(a.missingWALFiles) > 0 {
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
-	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
+	a.problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
 }
 
 // setLeaderArchivedLSN records the archive position that the leader reported directly, or 0 when the leader is not

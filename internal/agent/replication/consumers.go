@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -87,7 +88,7 @@ func (s *Slots) reportSlotsAheadOfWAL() {
 	var found []problem.Problem
 	for _, name := range s.ahead.observe(slots, end, s.host.Now()-s.server.StatusAge()) {
 		found = append(found, problem.Problem{
-			Code:    problem.SlotAheadOfWAL,
+			Code:    problemcode.SlotAheadOfWAL,
 			Subject: name,
 			Cause: fmt.Sprintf("logical slot %q has confirmed a position beyond the end of WAL, so its consumer receives no "+
 				"commit up to that position", name),

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -186,7 +187,7 @@ func impostorProblem(name string, senders []postgres.Walsender) problem.Problem 
 	}
 	slices.Sort(addresses)
 	return problem.Problem{
-		Code:    problem.SyncStandbyUnverified,
+		Code:    problemcode.SyncStandbyUnverified,
 		Subject: name,
 		Cause: fmt.Sprintf("a server that is not confirmed to be %s streams under that name (connections from %s), "+
 			"so %[1]s is not used as a synchronous standby", name, strings.Join(addresses, ", ")),

@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -81,7 +81,7 @@ func (r *ReplayMonitor) ReportPausedReplay() {
 	if paused && now-r.pausedSince >= replayStalledAfter {
 		cause = "WAL replay is paused, so queries return stale data and a switchover to this member is refused"
 	}
-	r.problems.Set(problem.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
+	r.problems.Set(problemcode.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
 }
 
 // IsPausedByOperator reports whether an operator has paused replay. A new leader does not wait for such a standby, so
@@ -123,7 +123,7 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	}
 	if !blocked {
 		r.replayLSN = 0
-		r.problems.Clear(problem.ReplayBlocked)
+		r.problems.Clear(problemcode.ReplayBlocked)
 		return
 	}
 	if r.replayLSN != s.Replayed {
@@ -132,14 +132,14 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	}
 	cause := ""
 	remedy := "terminate the queries that block replay; if there are none, check the startup process and the disk"
-	if now-r.replayLSNSince >= replayStalledAfter && !r.problems.Has(problem.ReplayPaused) {
+	if now-r.replayLSNSince >= replayStalledAfter && !r.problems.Has(problemcode.ReplayPaused) {
 		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
 		if s.ApplyDelay > 0 {
 			cause += " (recovery_min_apply_delay is " + s.ApplyDelay.String() + ")"
 			remedy = "remove recovery_min_apply_delay from its configuration and reload it, or wait for that delay"
 		}
 	}
-	r.problems.Set(problem.ReplayBlocked, cause, remedy)
+	r.problems.Set(problemcode.ReplayBlocked, cause, remedy)
 
 	if r.config.SynchronousMode == "" || r.config.Pause {
 		return

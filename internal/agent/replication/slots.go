@@ -23,9 +23,9 @@ import (
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Slots reconciles the replication slots of the local server.
@@ -218,7 +218,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
 		w.Direct = s.server.UpstreamMember().Is(o.leader)
 	}
-	s.problems.Set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
+	s.problems.Set(problemcode.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
 }
 
@@ -377,7 +377,7 @@ func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 		return err
 	case err == nil:
 		s.failures, s.timeout = 0, 0
-		s.problems.Clear(problem.SlotUpdateFailed)
+		s.problems.Clear(problemcode.SlotUpdateFailed)
 		return nil
 	case ctx.Err() != nil:
 		s.timeout = min(2*max(s.timeout, slotSyncTimeout), slotSyncMaxTimeout)
@@ -385,7 +385,7 @@ func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 	if s.failures++; s.failures < 2 {
 		return err
 	}
-	s.problems.Set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(), syncRemedy(err))
+	s.problems.Set(problemcode.SlotUpdateFailed, "failed to update replication slots: "+err.Error(), syncRemedy(err))
 	return nil
 }
 
@@ -529,7 +529,7 @@ func (s *Slots) reportUnreadySlots() {
 	if text != "" {
 		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
 	}
-	s.problems.Set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
+	s.problems.Set(problemcode.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
 		"remove a slot that is no longer needed with "+slotname.RemovalCommand("NAME"))
 }
 

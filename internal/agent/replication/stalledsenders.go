@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // senderStalledAfter is how long a standby may confirm none of the outstanding WAL before it counts as stalled.
@@ -67,5 +67,5 @@ func (c *Sync) trackStalledStandbys() {
 		cause = "connected standbys confirm no WAL (" + strings.Join(names, ", ") + "), so commits wait unless other " +
 			"standbys can take their place"
 	}
-	c.problems.Set(problem.SyncStandbyStalled, cause, "check their WAL receivers, their disks and the network")
+	c.problems.Set(problemcode.SyncStandbyStalled, cause, "check their WAL receivers, their disks and the network")
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -145,8 +146,8 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	isLeader := c.lease.HoldsLease()
 	on := c.config.SynchronousMode != ""
 	if !isLeader || !on {
-		c.problems.Clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
-			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid, problem.SiteMissing)
+		c.problems.Clear(problemcode.SynchronousCommitOff, problemcode.CommitsBlocked, problemcode.NoSyncStandby,
+			problemcode.SyncStandbyUnverified, problemcode.SyncStandbyStalled, problemcode.SyncStandbyNameInvalid, problemcode.SiteMissing)
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
@@ -209,8 +210,8 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.acksKnown = false // Applying synchronous_standby_names again writes a WAL record.
 		c.scheduleEarlyObservation(ctx)
 	}
-	c.problems.Set(problem.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
-	c.problems.Set(problem.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
+	c.problems.Set(problemcode.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
+	c.problems.Set(problemcode.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
 	c.trackStalledStandbys()
 	wanted := c.targetState()
 	c.admitClientsIfCaughtUp(wanted.Ready)
@@ -261,7 +262,7 @@ func (c *Sync) ReportBlockedCommits() {
 				"is unavailable or rejects writes"
 		}
 	}
-	c.problems.Set(problem.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
+	c.problems.Set(problemcode.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
 }
 
 // CommitsAreBlocked reports whether, at the last observation, the local primary rejected clients or had too few
@@ -290,29 +291,29 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	level := c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
-		p.Code = problem.SynchronousCommitOff
+		p.Code = problemcode.SynchronousCommitOff
 		p.Cause = "synchronous_mode is on, but synchronous_commit is " + level + " in the configuration, " +
 			"so a failover can lose commits"
 		p.Remedy = "remove synchronous_commit from postgresql.parameters"
 	case !cluster.WaitsForStandbys(now):
-		p.Code = problem.SynchronousCommitOff
+		p.Code = problemcode.SynchronousCommitOff
 		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
 			"so a failover can lose commits"
 		p.Remedy = "run `ALTER SYSTEM RESET synchronous_commit` and `SELECT pg_reload_conf()` on this member"
 	case standbysAbsent && w.Strict:
-		p.Code = problem.CommitsBlocked
+		p.Code = problemcode.CommitsBlocked
 		detail, remedy := c.explainAbsentStandbys()
 		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available" + detail
 		p.Remedy = remedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
 	case standbysAbsent:
-		p.Code = problem.NoSyncStandby
+		p.Code = problemcode.NoSyncStandby
 		detail, remedy := c.explainAbsentStandbys()
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
-	case c.acks.Count == 0 && c.problems.Has(problem.NoSyncStandby):
+	case c.acks.Count == 0 && c.problems.Has(problemcode.NoSyncStandby):
 		// This text remains until setStandbyNames succeeds. The checkpointer makes commits wait, and it does not reload
 		// its configuration while a checkpoint writes at full speed (CheckpointWriteDelay in checkpointer.c).
-		p.Code = problem.NoSyncStandby
+		p.Code = problemcode.NoSyncStandby
 		p.Cause = "a standby has connected, but synchronous_standby_names is not confirmed to be in effect yet, " +
 			"so commits may exist only on this member"
 		p.Remedy = "wait for a running checkpoint to end, such as the one after a promotion; if this persists, read the agent's log"
@@ -459,7 +460,7 @@ func (c *Sync) membersExcludedBySite() syncrep.Names {
 	return c.crossSitePlacement(c.self.Site).Excluded(members)
 }
 
-// describeMissingSite returns the cause of problem.SiteMissing for this leader, or "".
+// describeMissingSite returns the cause of problemcode.SiteMissing for this leader, or "".
 func (c *Sync) describeMissingSite() string {
 	if c.config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.self.Site != "" {
 		return ""

@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -51,7 +52,7 @@ func (s *Slots) reportUndeclaredSlots() {
 		}
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		found = append(found, problem.Problem{
-			Code:    problem.SlotUndeclared,
+			Code:    problemcode.SlotUndeclared,
 			Subject: slot.Name,
 			Cause: fmt.Sprintf("%s replication slot %q is not listed in slots, so pgregent does not preserve it in a "+
 				"switchover or failover", slot.Type, slot.Name),

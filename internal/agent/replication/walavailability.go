@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Timing for a replica that receives no WAL although the leader has more.
@@ -85,7 +85,7 @@ type walGap struct {
 func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.clonedAt > cloneProblemRetention {
-		s.problems.Clear(problem.CloneFallback)
+		s.problems.Clear(problemcode.CloneFallback)
 	}
 	if leader == s.self.Name && s.config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, remoteLSN
@@ -97,7 +97,7 @@ func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.leader || at != s.stuckPosition ||
 		end <= at.LSN {
 		s.walGap = walGap{leader: leader, stuckPosition: at, stuckSince: now, checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
-		s.problems.Clear(problem.WALRemoved)
+		s.problems.Clear(problemcode.WALRemoved)
 		return
 	}
 	if now-s.stuckSince < walCheckDelay || now < s.nextCheckAt || s.checking || s.config.Tags().NoStream() {
@@ -146,7 +146,7 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 	s.nextCheckAt = now + s.checkBackoff
 	if !gone {
 		s.consecutiveMisses, s.MissingWALMessage, s.CloneBlockedReason = 0, "", ""
-		s.problems.Clear(problem.WALRemoved)
+		s.problems.Clear(problemcode.WALRemoved)
 		return
 	}
 	s.consecutiveMisses++
@@ -164,7 +164,7 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 		cause += ", and the replica cannot be reinitialized: " + noCopy.Error()
 		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"
 	}
-	s.problems.Set(problem.WALRemoved, cause, remedy)
+	s.problems.Set(problemcode.WALRemoved, cause, remedy)
 	if archive && now-s.stuckSince < walArchiveWait || now < s.nextRecloneAt {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -143,7 +144,7 @@ func (s *Slots) reportWithheldSlots() {
 	if withheld := s.withheldSlots(); s.lease.HoldsLease() && s.config.Settings.UseSlots {
 		for _, name := range withheld.Names {
 			found = append(found, problem.Problem{
-				Code:    problem.SlotWithheld,
+				Code:    problemcode.SlotWithheld,
 				Subject: name,
 				Cause: fmt.Sprintf("permanent logical slot %q is not provided since the cluster was restored, because its "+
 					"consumer may have changes that the restore discarded, and would skip new commits", name),

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // capabilityRequirement is a setting and the field of postgres.Capabilities that it needs.
@@ -78,7 +78,7 @@ func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
 // DCS, and a reload can bring them.
 func (c *Config) reportUnsupported() {
 	unmet := UnmetRequirements(c.options.Capabilities, pgsettings.Stack(c.overlay.Settings, c.options.Local), c.Dynamic)
-	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
+	c.problems.Set(problemcode.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
 	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r capabilityRequirement) bool {
 		return !r.requiredForLeader

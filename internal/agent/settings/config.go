@@ -22,8 +22,8 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Options holds the local configuration. The fields of the same names in agent.Config describe it.
@@ -241,12 +241,12 @@ func (c *Config) reportProblems() {
 		text = "invalid dynamic configuration: " + describeInvalidConfig(stored.Dynamic.Unusable)
 		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
-	c.problems.Set(problem.DynamicConfigInvalid, text, remedy)
+	c.problems.Set(problemcode.DynamicConfigInvalid, text, remedy)
 	text = ""
 	if c.BootstrapError != "" && !c.store.Initialize.Present && !c.options.NoBootstrap {
 		text = "this member cannot bootstrap the cluster because bootstrap.dcs is invalid: " + c.BootstrapError
 	}
-	c.problems.Set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
+	c.problems.Set(problemcode.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
 func describeInvalidConfig(faults []dynconfig.InvalidValue) string {
@@ -278,17 +278,17 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 	})
 	if err != nil {
 		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
-		c.problems.Set(problem.LocalConfigInvalid,
+		c.problems.Set(problemcode.LocalConfigInvalid,
 			"the local configuration is invalid, so the previous one stays in effect: "+reason,
 			"check the file with `pgregent validate`, correct it and reload")
 		c.inbox.WakeLoop()
 		return nil, errors.New(reason)
 	}
-	c.problems.Clear(problem.LocalConfigInvalid)
+	c.problems.Clear(problemcode.LocalConfigInvalid)
 	apply := func() { // This runs even if ctx is done in the meantime.
 		c.options.Tags, c.options.Local = component.DeepCopy(r.Tags), component.DeepCopy(r.Local)
 		c.applyDynamic(c.Dynamic)
-		c.problems.Set(problem.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
+		c.problems.Set(problemcode.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
 		c.options.Warnings = slices.Clone(r.Warnings)
 		c.options.CertificateExpiry = maps.Clone(r.CertificateExpiry)
 		c.log.Info("reloaded local configuration")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -29,7 +30,7 @@ func (c *Config) withoutForbiddenSettings(d dynconfig.Dynamic) dynconfig.Dynamic
 		text = "ignoring settings in the DCS that can run commands (pgregent.forbid_dcs_commands): " +
 			strings.Join(removed, ", ")
 	}
-	c.problems.Set(problem.ForbiddenSettings, text,
+	c.problems.Set(problemcode.ForbiddenSettings, text,
 		"remove them with `pgregent edit-config`; set pg_hba, pg_ident and parameters with `pgregent edit-config --protected`, "+
 			"and the others in the local file")
 	return d
@@ -40,7 +41,7 @@ func (c *Config) ReportWarnings() {
 	var found []problem.Problem
 	for _, warning := range c.options.Warnings {
 		cause, remedy, _ := strings.Cut(warning, "; ")
-		found = append(found, problem.Problem{Code: problem.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
+		found = append(found, problem.Problem{Code: problemcode.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
 	}
 	c.problems.ReplaceForSource(component.SourceWarnings, found)
 }

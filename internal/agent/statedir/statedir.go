@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -128,7 +129,7 @@ func (d *Dir) Problems(path string) []problem.Problem {
 	found := d.progress.Problems(d.host.Now(), "state", "the state directory "+path)
 	for _, f := range d.files {
 		if f.name == ProbeFileName && f.err != nil {
-			found = append(found, problem.Problem{Code: problem.DiskFull, Subject: "state",
+			found = append(found, problem.Problem{Code: problemcode.DiskFull, Subject: "state",
 				Cause:  fmt.Sprintf("the state directory %s is not writable: %v", path, f.err),
 				Remedy: "free space on its file system, or correct its permissions; a failover may need to write to it"})
 		}

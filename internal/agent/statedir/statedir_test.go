@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -79,7 +80,7 @@ func TestUnwritableDirectoryIsReported(t *testing.T) {
 		host.Do(func() {
 			found := probe(io.ErrShortWrite)
 			require.Len(t, found, 1)
-			require.Equal(t, problem.DiskFull, found[0].Code)
+			require.Equal(t, problemcode.DiskFull, found[0].Code)
 			require.Empty(t, probe(nil))
 		})
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -87,11 +88,11 @@ func (m Member) withComparisonProblems(problems []problem.Problem) []problem.Pro
 		return problems
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
-		return p.Code == problem.WorseThanLeader || p.Code == problem.PromotionBlocked && compare.IsCommandRequiredForPromotion(p.Subject)
+		return p.Code == problemcode.WorseThanLeader || p.Code == problemcode.PromotionBlocked && compare.IsCommandRequiredForPromotion(p.Subject)
 	})
 	for _, p := range m.Comparison.Differences {
 		// A failed comparison repeats old differences. Those that degrade the member still affect an election.
-		if m.Comparison.Error == "" || p.Code.Degrades() {
+		if m.Comparison.Error == "" || problemcode.Degrades(p.Code) {
 			problems = append(problems, p)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -34,7 +35,7 @@ func (e *evaluation) checkProtectedGenerations() {
 	for _, m := range e.Members {
 		agent := m.agentStatus()
 		isKnown := m.Err == nil && agent.Reason != api.ReasonStarting
-		if isKnown && agent.ProtectedGeneration < newest && !e.hasProblem(m, problem.ProtectedSettingsUnreadable) {
+		if isKnown && agent.ProtectedGeneration < newest && !e.hasProblem(m, problemcode.ProtectedSettingsUnreadable) {
 			e.addFinding(Warning, codeProtectedSettingsLag, m.Name,
 				fmt.Sprintf("it has generation %d of the protected settings, but another member has %d", agent.ProtectedGeneration, newest),
 				"if this lasts, check that it runs pgregent and reaches the DCS and the other members")

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -121,13 +122,13 @@ func (e *evaluation) checkDCS() {
 	case e.ThroughMembers && e.DCSErr != nil:
 		e.reportNoMemberCanReadDCS(remedy)
 	case e.isDCSOutage():
-		e.addFinding(Critical, problem.DCSUnreachable, "",
+		e.addFinding(Critical, problemcode.DCSUnreachable, "",
 			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
 	case e.Copy != nil:
-		e.addFinding(Warning, problem.DCSUnreachable, "",
+		e.addFinding(Warning, problemcode.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, so the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
 	case e.DCSErr != nil:
-		e.addFinding(Unknown, problem.DCSUnreachable, "",
+		e.addFinding(Unknown, problemcode.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, and no member provided a copy: %v", e.DCSErr),
 			remedy+"; or pass the configuration file of a running member with -c")
 	case len(e.Snapshot.Items) == 0:
@@ -146,9 +147,9 @@ func (e *evaluation) checkDCS() {
 func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 	switch {
 	case e.isDCSOutage():
-		e.addFinding(Critical, problem.DCSUnreachable, "", e.DCSErr.Error(), remedy)
+		e.addFinding(Critical, problemcode.DCSUnreachable, "", e.DCSErr.Error(), remedy)
 	case e.Copy != nil:
-		e.addFinding(Warning, problem.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
+		e.addFinding(Warning, problemcode.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
 	default:
 		e.addFinding(Unknown, codeCheckFailed, "", fmt.Sprintf("no member provided the state of the cluster: %v", e.DCSErr),
 			"check the members' URLs, their agents and the network")
@@ -211,7 +212,7 @@ func (e *evaluation) checkSyncStandbys() {
 	cause := fmt.Sprintf("synchronous_node_count is %d, but the number of synchronous standbys is %d",
 		config.SynchronousNodeCount, len(standbys))
 	switch {
-	case e.hasProblem(leader, problem.NoSyncStandby, problem.CommitsBlocked): // These name the excluded members too.
+	case e.hasProblem(leader, problemcode.NoSyncStandby, problemcode.CommitsBlocked): // These name the excluded members too.
 	case len(excluded) > 0:
 		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name,
 			cause+"; the tag nosync excludes "+abbreviateList(excluded),
@@ -230,7 +231,7 @@ func (e *evaluation) checkUpgradeCutover() bool {
 	if !ok || !e.clusterState.InUpgradeCutover() {
 		return false
 	}
-	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NotStreaming })
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NotStreaming })
 	e.addFinding(Critical, codeUpgradeCutover, leader.Name,
 		fmt.Sprintf("the upgrade to PostgreSQL %d is in its cutover, so writes wait and the replicas do not stream",
 			e.clusterState.Upgrade.To),
@@ -367,14 +368,14 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
-		e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader: an election is in progress",
+		e.addFinding(Critical, problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
 				f.DescribeOutage(), f.DescribeLeader()))
 		return
 	}
 	// The forecast includes each member's reason.
-	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problem.NoLeader })
-	e.addFinding(Critical, problem.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
+	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NoLeader })
+	e.addFinding(Critical, problemcode.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
 		forecastRemedyOr(f, "start the members that are down; `pgregent explain` shows what each one needs"))
 }
 
@@ -390,11 +391,11 @@ func (e *evaluation) checkLeaderCanCommit() {
 			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
 		return
 	}
-	if e.hasProblem(leader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable) {
+	if e.hasProblem(leader, problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable) {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		e.addFinding(Critical, problem.CommitsBlocked, leader.Name, forecast.Why,
+		e.addFinding(Critical, problemcode.CommitsBlocked, leader.Name, forecast.Why,
 			forecastRemedyOr(forecast, "start a synchronous standby"))
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -100,7 +101,7 @@ func (f *fixture) cutover() {
 	f.keys["upgrade"] = `{"format":1,"id":"u","state":"cutover","to":18,"leader":"pg1","epoch":1}`
 	f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
 	f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
-	report(f.pg2, problem.NotStreaming)
+	report(f.pg2, problemcode.NotStreaming)
 }
 
 // shrink removes all but the first n members.
@@ -238,7 +239,7 @@ var evaluateTests = []evaluateTest{
 		delete(f.keys, "leader")
 		fail(f.pg1, errRefused)
 		noFailover(f.pg2, f.pg3)
-		report(f.pg2, problem.NoLeader)
+		report(f.pg2, problemcode.NoLeader)
 	}, Critical, "no_leader member_unreachable:pg1"},
 	{"leader unreachable", func(f *fixture) { fail(f.pg1, errRefused) }, Critical, "member_unreachable:pg1"},
 	{"leader stopped", func(f *fixture) {
@@ -332,7 +333,7 @@ var evaluateTests = []evaluateTest{
 		f.synchronous(`,"synchronous_mode_strict":true`)
 		f.keys["sync"] = `{"leader":"pg1"}`
 		f.pg2.Status.Tags, f.pg3.Status.Tags = cluster.Tags{"nosync": true}, cluster.Tags{"nosync": true}
-		report(f.pg1, problem.CommitsBlocked)
+		report(f.pg1, problemcode.CommitsBlocked)
 	}, Critical, "commits_blocked:pg1 failover_impossible"},
 	{"too few synchronous standbys because of a nosync tag", func(f *fixture) {
 		f.synchronous(`,"synchronous_node_count":2`)
@@ -353,9 +354,9 @@ var evaluateTests = []evaluateTest{
 	{"replica stopped", func(f *fixture) { f.pg3.Status.State = cluster.StateStopped }, Warning, "postgres_unavailable:pg3"},
 	{"replica stopped for a known cause", func(f *fixture) {
 		f.pg3.Status.State = cluster.StateStopped
-		report(f.pg3, problem.DataDirIncomplete)
+		report(f.pg3, problemcode.DataDirIncomplete)
 	}, Warning, "data_dir_incomplete:pg3"},
-	{"critical problem", func(f *fixture) { report(f.pg3, problem.DiskFull) }, Critical, "disk_full:pg3"},
+	{"critical problem", func(f *fixture) { report(f.pg3, problemcode.DiskFull) }, Critical, "disk_full:pg3"},
 	{"problem without a code", func(f *fixture) {
 		f.pg3.Status.Pgregent.Problems = []string{"fsync is off"}
 	}, Warning, "unclassified:pg3"},
@@ -422,11 +423,11 @@ var evaluateTests = []evaluateTest{
 	}, Warning, "archive_stalled:pg1"},
 	{"archiving fails and the leader reports it", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
-		report(f.pg1, problem.ArchiveStalled)
+		report(f.pg1, problemcode.ArchiveStalled)
 	}, Warning, "archive_failing:pg1"},
 	{"only the leader knows that archiving hangs", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection = nil
-		report(f.pg1, problem.ArchiveStalled)
+		report(f.pg1, problemcode.ArchiveStalled)
 	}, Warning, "archive_stalled:pg1"},
 	{"archiving is busy", func(f *fixture) {
 		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 3, PendingSince: f.At.Add(-time.Second)}
@@ -441,7 +442,7 @@ var evaluateTests = []evaluateTest{
 	}, Critical, "certificate_expired:pg2 certificate_expiring:pg1"},
 	{"expired certificate that the member reports", func(f *fixture) {
 		f.pg2.Diagnostics.CertificateExpiry["ssl_cert_file"] = f.At
-		report(f.pg2, problem.CertificateExpired)
+		report(f.pg2, problemcode.CertificateExpired)
 	}, Critical, "certificate_expired:pg2"},
 	{"open API", func(f *fixture) { f.pg1.APIURL = "http://10.0.0.1:8008/patroni" }, Warning, "api_unauthenticated:pg1"},
 	{"API as in the guide to a first cluster", func(f *fixture) {

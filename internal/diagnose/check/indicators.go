@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -29,7 +29,7 @@ func (e *evaluation) checkIndicators(m Member) {
 	}
 	e.checkConnections(m, in)
 	e.checkCollations(m, in.StaleCollations)
-	if !in.ChecksumFailedAt.IsZero() && !e.hasProblem(m, problem.DataDamaged) {
+	if !in.ChecksumFailedAt.IsZero() && !e.hasProblem(m, problemcode.DataDamaged) {
 		e.addFinding(Warning, codeChecksumFailed, m.Name,
 			"the data may be damaged: PostgreSQL read a page with a wrong checksum at "+in.ChecksumFailedAt.UTC().Format(time.RFC3339),
 			"run `pgregent check --deep`, which finds the damage")

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -28,7 +29,7 @@ func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.
 // describeState returns the member's state and its agent's last decision, if that is known and does not just repeat a problem.
 func (m Member) describeState() string {
 	agent := m.agentStatus()
-	isLockedOut := problem.Find(agent.ProblemDetails, problem.LoginFailed).Code != ""
+	isLockedOut := problem.Find(agent.ProblemDetails, problemcode.LoginFailed).Code != ""
 	if agent.Detail != "" && !isLockedOut {
 		return fmt.Sprintf("its state is %q (%s)", m.Status.State, agent.Detail)
 	}
@@ -94,11 +95,11 @@ func (e *evaluation) checkAgent(m Member) {
 func (e *evaluation) checkReplication(m Member) {
 	isLeader := m.Name == e.clusterState.Leader.Name
 	running := m.Status.State == cluster.StateRunning
-	explained := e.hasProblem(m, problem.PostgresNotRunning, problem.DataDirIncomplete, problem.DataDirUnusable,
-		problem.SystemIDMismatch, problem.MajorVersionMismatch, problem.CloneFailed, problem.RewindFailed,
-		problem.NotStreaming, problem.ReplicationRefused, problem.LeaderCertificateInvalid, problem.WALRemoved,
-		problem.ReplayBlocked, problem.AheadOfPrimary, problem.DCSUnreachable, problem.LoginFailed,
-		problem.PostgresUnresponsive, problem.NewSessionsFail, problem.CannotJoin)
+	explained := e.hasProblem(m, problemcode.PostgresNotRunning, problemcode.DataDirIncomplete, problemcode.DataDirUnusable,
+		problemcode.SystemIDMismatch, problemcode.MajorVersionMismatch, problemcode.CloneFailed, problemcode.RewindFailed,
+		problemcode.NotStreaming, problemcode.ReplicationRefused, problemcode.LeaderCertificateInvalid, problemcode.WALRemoved,
+		problemcode.ReplayBlocked, problemcode.AheadOfPrimary, problemcode.DCSUnreachable, problemcode.LoginFailed,
+		problemcode.PostgresUnresponsive, problemcode.NewSessionsFail, problemcode.CannotJoin)
 	switch {
 	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkLeaderCanCommit
 	case isLeader && !running:
@@ -112,12 +113,12 @@ func (e *evaluation) checkReplication(m Member) {
 		e.addFinding(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"wait if it is starting or being cloned; otherwise read the logs of the agent and of PostgreSQL")
 	case e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming:
-		e.addFinding(Warning, problem.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
+		e.addFinding(Warning, problemcode.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
 			"wait if the leader has just failed or changed; otherwise look for the WAL receiver's error in its PostgreSQL log")
 	case m.hasLastingRecoveryConflict():
 		cause, remedy := m.withReplayBlockers(
 			fmt.Sprintf("WAL replay has not advanced for %.0f s, so queries return stale data", m.Diagnostics.ReplayStallSeconds), "")
-		e.addFinding(Warning, problem.ReplayBlocked, m.Name, cause, remedy)
+		e.addFinding(Warning, problemcode.ReplayBlocked, m.Name, cause, remedy)
 	default:
 		e.checkLag(m)
 	}

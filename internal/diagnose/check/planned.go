@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -82,7 +83,7 @@ func (e *evaluation) suppressPlannedOperationFindings() {
 // a tag that prevents promotion.
 func (e *evaluation) hasUnplannedFailoverObstacle() bool {
 	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
-		problem.NotStreaming, codeReplicaLagging, problem.DiskFull, problem.DiskFailed}
+		problemcode.NotStreaming, codeReplicaLagging, problemcode.DiskFull, problemcode.DiskFailed}
 	for _, f := range e.findings {
 		explains := func(m Member) bool { return m.agentStatus().Planned.Kind != "" && m.isCausedByPlannedOperation(f) }
 		if slices.Contains(losses, f.Code) && !slices.ContainsFunc(e.Members, explains) {
@@ -106,15 +107,15 @@ func (e *evaluation) canBecomeCandidate(m Member) bool {
 // isCausedByPlannedOperation reports whether the member's planned operation is expected to cause the finding.
 func (m Member) isCausedByPlannedOperation(f Finding) bool {
 	switch f.Code {
-	case problem.NoLeader, codeLeaderNotWritable, codeUpgradeCutover, codePostgresVersionDiffers:
+	case problemcode.NoLeader, codeLeaderNotWritable, codeUpgradeCutover, codePostgresVersionDiffers:
 		return m.plannedOperationInterrupts(f.Member)
 	case codeDiagnosticsUnavailable: // Only the warning is about PostgreSQL.
 		return f.Severity == Warning && m.plannedOperationInterrupts(f.Member)
 	case codePostgresUnavailable:
 		return f.Member == m.Name && m.plannedOperationInterrupts(m.Name)
-	case problem.NotStreaming, codeReplicaLagging, problem.CommitsBlocked, codeRouteBroken:
+	case problemcode.NotStreaming, codeReplicaLagging, problemcode.CommitsBlocked, codeRouteBroken:
 		return f.Member == m.Name || m.agentStatus().Planned.OfLeader
-	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problem.NoSyncStandby,
+	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problemcode.NoSyncStandby,
 		codeStandbyCannotFollow, codeSiteLossLosesCommits, codeSiteLossStopsWrites:
 		return true
 	}

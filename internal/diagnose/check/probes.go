@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -68,27 +69,27 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 	target, responds := e.respondingMember(r.Target)
 	switch r.Kind {
 	case api.ProbeState:
-		return e.hasProblem(m, problem.DiskFull, problem.DiskFailed)
+		return e.hasProblem(m, problemcode.DiskFull, problemcode.DiskFailed)
 	case api.ProbeGuard:
-		return e.hasProblem(m, problem.PromotionBlocked)
+		return e.hasProblem(m, problemcode.PromotionBlocked)
 	case api.ProbeAPI:
 		return !responds
 	case api.ProbeDCSPeer:
 		isDown := target.Err != nil || slices.Contains(forecast.EmbeddedDCSVoters(e.Snapshot).Unreachable, r.Target)
-		return isDown || e.isDCSOutage() || e.hasProblem(target, problem.EmbeddedEtcdDown)
+		return isDown || e.isDCSOutage() || e.hasProblem(target, problemcode.EmbeddedEtcdDown)
 	case postgres.ProbeReplication, postgres.ProbeRewind:
 		isDown := !responds || !target.Status.HasPosition || target.refusesAllLogins()
 		return isDown || e.isInPlannedOutage(r.Target)
 	case postgres.ProbeStart:
-		return e.hasProblem(m, problem.TLSFilesInvalid, problem.DiskFull, problem.DiskFailed) || e.isInPlannedOutage(m.Name) ||
+		return e.hasProblem(m, problemcode.TLSFilesInvalid, problemcode.DiskFull, problemcode.DiskFailed) || e.isInPlannedOutage(m.Name) ||
 			m.hasFailedProbe(postgres.ProbeConfigFiles, api.ProbeState)
 	case postgres.ProbePermissions:
-		return e.hasProblem(m, problem.DirectoryUnwritable, problem.DiskFailed) || e.isInPlannedOutage(m.Name)
+		return e.hasProblem(m, problemcode.DirectoryUnwritable, problemcode.DiskFailed) || e.isInPlannedOutage(m.Name)
 	case postgres.ProbeWritable:
-		return e.hasProblem(m, problem.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
+		return e.hasProblem(m, problemcode.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
 	}
 	concernsEverySession := r.Kind == postgres.ProbeLanguage || r.Kind == postgres.ProbeLogin && r.Target == ""
-	if concernsEverySession && e.hasProblem(m, problem.NewSessionsFail) {
+	if concernsEverySession && e.hasProblem(m, problemcode.NewSessionsFail) {
 		return true
 	}
 	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
@@ -229,7 +230,7 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 }
 
 func reportsBlockedCommits(f Finding) bool {
-	return slices.Contains([]problem.Code{problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.SyncStandbyNamesUnmet}, f.Code)
+	return slices.Contains([]problem.Code{problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.SyncStandbyNamesUnmet}, f.Code)
 }
 
 // dropDuplicatePasswordFindings removes the members' own reports of a rejected replication password, which a probe has
@@ -243,8 +244,8 @@ func (e *evaluation) dropDuplicatePasswordFindings(g failedProbeGroup) {
 		m, _ := e.respondingMember(f.Member)
 		isCovered := slices.Contains(g.members, f.Member) || !m.Status.HasPosition
 		return isCovered && slices.ContainsFunc(e.problemsOf(m), func(p problem.Problem) bool {
-			isRejection := p.Code == problem.PasswordRejected && strings.HasPrefix(p.Subject, "replication")
-			isRefusal := p.Code == problem.ReplicationRefused && strings.Contains(p.Cause, invalidPassword)
+			isRejection := p.Code == problemcode.PasswordRejected && strings.HasPrefix(p.Subject, "replication")
+			isRefusal := p.Code == problemcode.ReplicationRefused && strings.Contains(p.Cause, invalidPassword)
 			return (isRejection || isRefusal) && oneLine(p.Cause) == f.Cause
 		})
 	})

@@ -4,27 +4,28 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // checkReportedProblems turns the problems that a member reports into findings.
 func (e *evaluation) checkReportedProblems(m Member) {
 	for _, p := range e.problemsOf(m) {
-		if p.Code == problem.ArchiveStalled && m.Diagnostics.Inspection != nil {
+		if p.Code == problemcode.ArchiveStalled && m.Diagnostics.Inspection != nil {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
 		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
-		if p.Code == problem.PostgresNotRunning && e.hasOtherLeader(m) {
+		if p.Code == problemcode.PostgresNotRunning && e.hasOtherLeader(m) {
 			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
 		}
-		if p.Code == problem.ArchiveStalled || p.Code == problem.ArchiveFailing || p.Code == problem.RestoreCommandHangs {
+		if p.Code == problemcode.ArchiveStalled || p.Code == problemcode.ArchiveFailing || p.Code == problemcode.RestoreCommandHangs {
 			remedy = e.archiveRemedy(remedy)
 		}
-		if p.Code == problem.ReplayBlocked {
+		if p.Code == problemcode.ReplayBlocked {
 			p.Cause, remedy = m.withReplayBlockers(p.Cause, remedy)
 		}
 		severity := severityOf(p.Code)
-		turnsClientsAway := p.Code == problem.NewSessionsFail || p.Code == problem.NewSessionsBlocked
+		turnsClientsAway := p.Code == problemcode.NewSessionsFail || p.Code == problemcode.NewSessionsBlocked
 		if turnsClientsAway && m.Name == e.clusterState.Leader.Name {
 			severity = Critical
 		}
@@ -56,13 +57,13 @@ func (e *evaluation) hasProblem(m Member, codes ...problem.Code) bool {
 // failover separately.
 func severityOf(code problem.Code) Severity {
 	switch code {
-	case problem.NoLeader, problem.CommitsBlocked, problem.SyncStandbyIrreplaceable, problem.DCSWriteFailed,
-		problem.DiskFull, problem.DiskFailed, problem.WALRolledBack, problem.AheadOfPrimary, problem.RemotePrimaryWritable,
-		problem.DuplicateMember, problem.SyncStandbyNamesUnmet, problem.DefaultReadOnly, problem.CertificateExpired,
-		problem.RelationFilesMissing, problem.DataDamaged, problem.DirectoryUnwritable, problem.UnmanagedPrimary,
-		problem.ScopeChanged, problem.SlotAheadOfWAL:
+	case problemcode.NoLeader, problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.DCSWriteFailed,
+		problemcode.DiskFull, problemcode.DiskFailed, problemcode.WALRolledBack, problemcode.AheadOfPrimary, problemcode.RemotePrimaryWritable,
+		problemcode.DuplicateMember, problemcode.SyncStandbyNamesUnmet, problemcode.DefaultReadOnly, problemcode.CertificateExpired,
+		problemcode.RelationFilesMissing, problemcode.DataDamaged, problemcode.DirectoryUnwritable, problemcode.UnmanagedPrimary,
+		problemcode.ScopeChanged, problemcode.SlotAheadOfWAL:
 		return Critical
-	case problem.RestartDropped, problem.ReinitDropped: // the outcome of a past request
+	case problemcode.RestartDropped, problemcode.ReinitDropped: // the outcome of a past request
 		return OK
 	}
 	return Warning

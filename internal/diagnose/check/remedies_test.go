@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -30,6 +31,6 @@ func TestSafeRemedyPrecedesForcedFailover(t *testing.T) {
 			delete(f.keys, "members/pg2")
 			f.Members = f.Members[2:]
 		}
-		require.Regexp(t, "^bring pg1 and pg2 back online; or force a failover to pg3", f.remedy(t, problem.NoLeader))
+		require.Regexp(t, "^bring pg1 and pg2 back online; or force a failover to pg3", f.remedy(t, problemcode.NoLeader))
 	}
 }

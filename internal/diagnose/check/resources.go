@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // checkDiagnostics examines a member's slots, archiver, disks, certificates and API.
@@ -109,18 +109,18 @@ func (e *evaluation) checkArchiver(m Member) {
 	}
 	archiver := inspection.Archiver
 	maxDelay := e.options.MaxArchiveDelay
-	if s := e.backupStatus(); s.TakenOver || s.RepositoryError != "" || e.hasProblem(m, problem.RestoreCommandHangs) {
+	if s := e.backupStatus(); s.TakenOver || s.RepositoryError != "" || e.hasProblem(m, problemcode.RestoreCommandHangs) {
 		maxDelay = min(maxDelay, minWALRateInterval) // The archive is known to be unavailable, and not merely slow.
 	}
 	// pg_stat_archiver does not count every failure: the archiver exits if the shell cannot find the command.
 	switch waited := e.At.Sub(archiver.PendingSince); {
 	case archiver.FailedFile != "":
-		e.addFinding(Warning, problem.ArchiveFailing, m.Name,
+		e.addFinding(Warning, problemcode.ArchiveFailing, m.Name,
 			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
 				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			e.archiveRemedy("correct archive_command or its destination; the member's PostgreSQL log has the command's error"))
 	case waited > maxDelay:
-		e.addFinding(Warning, problem.ArchiveStalled, m.Name,
+		e.addFinding(Warning, problemcode.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
 				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			e.archiveRemedy("check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log"))
@@ -181,7 +181,7 @@ func (m Member) describeTimeUntilWALIsFull(waited time.Duration) string {
 const ampleFreeInodes = 1_000_000
 
 func (e *evaluation) checkDisks(m Member) {
-	if e.hasProblem(m, problem.DiskFull) {
+	if e.hasProblem(m, problemcode.DiskFull) {
 		return
 	}
 	for _, disk := range m.Diagnostics.Disks {
@@ -204,9 +204,9 @@ func (e *evaluation) checkCertificates(m Member) {
 		expiry := m.Diagnostics.CertificateExpiry[setting]
 		date := expiry.UTC().Format("2006-01-02 15:04 MST")
 		switch left := expiry.Sub(e.At); {
-		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problem.CertificateExpired):
+		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problemcode.CertificateExpired):
 		case left <= 0:
-			e.addFinding(Critical, problem.CertificateExpired, m.Name,
+			e.addFinding(Critical, problemcode.CertificateExpired, m.Name,
 				fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
 			e.addFinding(Warning, codeCertificateExpiring, m.Name,
@@ -221,7 +221,7 @@ func (e *evaluation) checkAPISecurity(m Member) {
 		return
 	}
 	switch {
-	case !m.Diagnostics.Authentication && e.hasProblem(m, problem.InsecureConfig): // the daemon reports it itself
+	case !m.Diagnostics.Authentication && e.hasProblem(m, problemcode.InsecureConfig): // the daemon reports it itself
 	case !m.Diagnostics.Authentication:
 		e.addFinding(Warning, codeAPIUnauthenticated, m.Name,
 			"the REST API has no access control, so anyone who can reach it controls the cluster",

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestRemedyForLeaderAloneInSite(t *testing.T) {
@@ -13,7 +13,7 @@ func TestRemedyForLeaderAloneInSite(t *testing.T) {
 	f.synchronous(`,"synchronous_mode_strict":true,"synchronous_cross_site":"local_only"`)
 	f.keys["sync"] = `{"leader":"pg1"}`
 	f.inSites("east", "west", "west")
-	require.Regexp(t, "^set synchronous_cross_site to prefer_local", f.remedy(t, problem.CommitsBlocked))
+	require.Regexp(t, "^set synchronous_cross_site to prefer_local", f.remedy(t, problemcode.CommitsBlocked))
 }
 
 func TestRemedyForVotesWhileSiteIsDown(t *testing.T) {

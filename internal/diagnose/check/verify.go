@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -78,7 +79,7 @@ func (m *Member) verifyData(ctx context.Context, client *rest.Client, q rest.Ver
 
 // checkDataVerification reports what a deep check could not establish. A member reports its damage itself, as a problem.
 func (e *evaluation) checkDataVerification(m Member) {
-	if e.Verifications == nil || e.hasProblem(m, problem.DataDamaged) {
+	if e.Verifications == nil || e.hasProblem(m, problemcode.DataDamaged) {
 		return
 	}
 	repeat := fmt.Sprintf("run `pgregent check %s --deep` again", e.Cluster)
@@ -86,7 +87,7 @@ func (e *evaluation) checkDataVerification(m Member) {
 	case !ok:
 		e.addFinding(Unknown, codeDataUnverified, m.Name, "the member was not listed when the verification began", repeat)
 	case len(v.Damage) > 0:
-		e.addFinding(Critical, problem.DataDamaged, m.Name, "the data is damaged: "+strings.Join(v.Damage, "; "),
+		e.addFinding(Critical, problemcode.DataDamaged, m.Name, "the data is damaged: "+strings.Join(v.Damage, "; "),
 			"resolve the member's other findings, and "+repeat)
 	case v.Incomplete != "":
 		e.addFinding(Unknown, codeDataUnverified, m.Name, "the data was not verified completely: "+v.Incomplete,

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -28,7 +29,7 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 		if _, isClusterWide := postgres.ProtectedParameter(name); isClusterWide {
 			remedy += "; if you need another value, run " + editConfigCommand(name, "VALUE")
 		}
-		found = append(found, problem.Problem{Code: problem.AlterSystemConflict, Subject: name, Cause: cause, Remedy: remedy})
+		found = append(found, problem.Problem{Code: problemcode.AlterSystemConflict, Subject: name, Cause: cause, Remedy: remedy})
 	}
 	return found
 }

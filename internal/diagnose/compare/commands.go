@@ -3,6 +3,7 @@ package compare
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -16,7 +17,7 @@ func IsCommandRequiredForPromotion(setting string) bool {
 // replace the leader, pass the member itself as leader.
 func FindBrokenCommands(m, leader Member) (found []problem.Problem) {
 	for _, c := range m.BrokenCommands {
-		p := problem.Problem{Code: problem.ProgramMissing, Subject: c.Setting,
+		p := problem.Problem{Code: problemcode.ProgramMissing, Subject: c.Setting,
 			Cause:  c.Setting + " would fail on " + m.Name + ": " + c.Cause,
 			Remedy: "install, mount or make accessible on " + m.Name + " what the message names, or correct " + c.Setting}
 		// The leader is the control. A command that works there in spite of a suspicion probably works here too.
@@ -24,9 +25,9 @@ func FindBrokenCommands(m, leader Member) (found []problem.Problem) {
 			func(theirs postgres.BrokenCommand) bool { return theirs.Setting == c.Setting })
 		switch {
 		case m.Name != leader.Name && IsCommandRequiredForPromotion(c.Setting):
-			p.Code = problem.PromotionBlocked
+			p.Code = problemcode.PromotionBlocked
 		case worksOnLeader:
-			p.Code = problem.WorseThanLeader
+			p.Code = problemcode.WorseThanLeader
 		case c.Suspected:
 			continue
 		}

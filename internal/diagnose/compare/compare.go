@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -65,7 +66,7 @@ func (c *comparison) add(code problem.Code, subject, cause, remedy string) {
 
 func (c *comparison) checkLibraries() {
 	if missing := slices.DeleteFunc(slices.Clone(c.leader.Libraries), c.standby.hasLibrary); len(missing) > 0 {
-		c.add(problem.LibrariesDiffer, "", fmt.Sprintf("%s has libraries that are missing here: %s", c.leader.Name,
+		c.add(problemcode.LibrariesDiffer, "", fmt.Sprintf("%s has libraries that are missing here: %s", c.leader.Name,
 			strings.Join(missing, ", ")), "install the same PostgreSQL packages on all members")
 	}
 }
@@ -74,7 +75,7 @@ func (c *comparison) checkHBA() {
 	known := len(c.standby.HBA) > 0 && len(c.leader.HBA) > 0
 	equivalent := slices.ContainsFunc(c.standby.HBA, func(digest string) bool { return slices.Contains(c.leader.HBA, digest) })
 	if known && !equivalent {
-		c.add(problem.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
+		c.add(problemcode.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
 			", so a failover can change who may log in", c.matchConfigFilesRemedy("postgresql.pg_hba and pg_ident")+
 			"; or remove them from the files and use `pgregent edit-config --protected`")
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -107,10 +108,10 @@ func TestBrokenCommands(t *testing.T) {
 		onLeader bool
 		want     problem.Code
 	}{
-		{postgres.BrokenCommand{Setting: "pre_promote"}, true, problem.PromotionBlocked},
-		{postgres.BrokenCommand{Setting: "archive_command"}, false, problem.WorseThanLeader},
-		{postgres.BrokenCommand{Setting: "archive_command"}, true, problem.ProgramMissing},
-		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, false, problem.WorseThanLeader},
+		{postgres.BrokenCommand{Setting: "pre_promote"}, true, problemcode.PromotionBlocked},
+		{postgres.BrokenCommand{Setting: "archive_command"}, false, problemcode.WorseThanLeader},
+		{postgres.BrokenCommand{Setting: "archive_command"}, true, problemcode.ProgramMissing},
+		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, false, problemcode.WorseThanLeader},
 		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, true, ""},
 	} {
 		standby := newMember("b")

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -28,11 +28,11 @@ func (c *comparison) checkDataDependency(d postgres.Dependency) {
 	case postgres.DependsOnLibrary:
 		missing = c.leader.hasLibrary(d.Name) && !c.standby.hasLibrary(d.Name)
 		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
-			c.reportDifferingSetting(problem.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
+			c.reportDifferingSetting(problemcode.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
 		}
 	case postgres.DependsOnOutputPlugin:
 		if c.leader.allowsOutputPlugin(d.Name) && !c.standby.allowsOutputPlugin(d.Name) {
-			c.reportDifferingSetting(problem.WorseThanLeader, outputPluginParameter,
+			c.reportDifferingSetting(problemcode.WorseThanLeader, outputPluginParameter,
 				"as the leader, "+c.standby.Name+" would refuse the consumers of logical slots with the "+what+": ")
 		}
 	case postgres.DependsOnTextSearchFile:
@@ -57,9 +57,9 @@ func (c *comparison) checkDataDependency(d postgres.Dependency) {
 	}
 	switch {
 	case missing:
-		c.add(problem.WorseThanLeader, what, "a database uses the "+what+", which is not installed on "+c.standby.Name, remedy)
+		c.add(problemcode.WorseThanLeader, what, "a database uses the "+what+", which is not installed on "+c.standby.Name, remedy)
 	case isOlderVersion(here, there):
-		c.add(problem.WorseThanLeader, what, fmt.Sprintf("a database uses the %s, and %s has version %s instead of the leader's %s",
+		c.add(problemcode.WorseThanLeader, what, fmt.Sprintf("a database uses the %s, and %s has version %s instead of the leader's %s",
 			what, c.standby.Name, here, there), remedy)
 	}
 }

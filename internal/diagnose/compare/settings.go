@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -20,7 +21,7 @@ func (c *comparison) checkArchiving() {
 		if c.standby.Settings["archive_mode"].Value == "off" {
 			name = "archive_mode"
 		}
-		c.reportDifferingSetting(problem.WorseThanLeader, name, "as the leader, "+c.standby.Name+" would archive no WAL: ")
+		c.reportDifferingSetting(problemcode.WorseThanLeader, name, "as the leader, "+c.standby.Name+" would archive no WAL: ")
 	}
 	if c.leader.Settings["archive_mode"].Value != c.standby.Settings["archive_mode"].Value {
 		c.skipped["archive_command"] = true // PostgreSQL does not show it while archive_mode is off.
@@ -44,9 +45,9 @@ func (c *comparison) checkSettings() {
 		switch {
 		case normalizeSettingValue(here.Value) == normalizeSettingValue(there.Value), isDifferenceAcceptable(here, there):
 		case isHarmfulOnPrimary(name, here.Value):
-			c.reportDifferingSetting(problem.WorseThanLeader, name, "")
+			c.reportDifferingSetting(problemcode.WorseThanLeader, name, "")
 		default:
-			c.reportDifferingSetting(problem.SettingDiffers, name, "")
+			c.reportDifferingSetting(problemcode.SettingDiffers, name, "")
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -160,7 +161,7 @@ func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
 			o.Warmth = p.Warmth
 			if p.DCSReadError != "" && !s.dcsDown {
 				unreachable := problem.Problem{
-					Code: problem.DCSUnreachable,
+					Code: problemcode.DCSUnreachable,
 					Cause: "this member cannot read the DCS (" + p.DCSReadError + "), so it cannot renew or acquire the lease, " +
 						"and its member key is out of date",
 					Remedy: "check its connection to the DCS and its permissions",
@@ -289,7 +290,7 @@ func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCoun
 func (s *clusterView) summary(o health.Overview) (text string, healthy bool) {
 	issues, eligibleCount := s.problems(o)
 	a := s.statusOf(o.Leader)
-	unmanaged := api.FindProblem(problem.UnmanagedPrimary, s.statuses...)
+	unmanaged := api.FindProblem(problemcode.UnmanagedPrimary, s.statuses...)
 	switch {
 	case unmanaged.Code != "":
 		return "The cluster has no leader, but may have a primary: " + unmanaged.Cause, false

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it
@@ -29,8 +29,8 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 		missingBytes = int64(end - have)
 	}
 	// Only the leader knows of the values from ALTER SYSTEM, ALTER ROLE and ALTER DATABASE.
-	someDoNotWait := api.FindProblem(problem.SynchronousCommitOverridden, w.statuses...).Code != "" ||
-		api.FindProblem(problem.SynchronousCommitOff, w.statuses...).Code != "" ||
+	someDoNotWait := api.FindProblem(problemcode.SynchronousCommitOverridden, w.statuses...).Code != "" ||
+		api.FindProblem(problemcode.SynchronousCommitOff, w.statuses...).Code != "" ||
 		slices.ContainsFunc(w.subscriptions(), func(s postgres.Subscription) bool { return !cluster.WaitsForStandbys(s.SynchronousCommit) })
 	allWait := w.beforeFailure.Sync.Leader != "" && w.commitsWaitForStandbys() && !someDoNotWait
 	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes

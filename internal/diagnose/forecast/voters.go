@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -50,8 +51,8 @@ func (w *simulation) reportsFailedEtcd(name string) bool {
 		return false
 	}
 	return slices.ContainsFunc(w.survivors[i].Status.Pgregent.ProblemDetails, func(p problem.Problem) bool {
-		diskHangs := p.Code == problem.DiskFailed && p.Subject == cluster.EtcdDiskSubject
-		return diskHangs || p.Code == problem.EmbeddedEtcdDown
+		diskHangs := p.Code == problemcode.DiskFailed && p.Subject == cluster.EtcdDiskSubject
+		return diskHangs || p.Code == problemcode.EmbeddedEtcdDown
 	})
 }
 

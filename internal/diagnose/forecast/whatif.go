@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -129,16 +130,16 @@ func replayBacklog(a api.PollResult) int64 {
 }
 
 func restoreCommandHangs(s *simMember) bool {
-	return api.FindProblem(problem.RestoreCommandHangs, s.PollResult).Code != ""
+	return api.FindProblem(problemcode.RestoreCommandHangs, s.PollResult).Code != ""
 }
 
 // promotionObstacle returns the reason for which a member's promotion is expected to fail, or the zero Problem.
 func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 	if m, _ := w.beforeFailure.Member(s.Member); m.DiskUnwritable {
-		return problem.Problem{Code: problem.DiskFull, Cause: "its file system is full, out of inodes or read-only",
+		return problem.Problem{Code: problemcode.DiskFull, Cause: "its file system is full, out of inodes or read-only",
 			Remedy: "free space on " + s.Member + " and make sure that its file system is writable"}
 	}
-	return cmp.Or(api.FindProblem(problem.PromotionBlocked, s.PollResult), s.Probes.PromotionObstacle())
+	return cmp.Or(api.FindProblem(problemcode.PromotionBlocked, s.PollResult), s.Probes.PromotionObstacle())
 }
 
 // failoverHingesOnFailingPromotion reports whether the promotion of next is expected to fail, and no other member would

@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -206,12 +207,12 @@ func (a *admission) poll(ctx context.Context, members []cluster.Member) []proble
 		isUnreachable, failingFor := errors.Is(s.err, errUnreachable), time.Since(s.failingSince)
 		switch {
 		case isUnreachable && failingFor >= unreadableTolerance:
-			found[m.Name] = problem.Problem{Code: problem.ProxyFailed, Subject: m.Name,
+			found[m.Name] = problem.Problem{Code: problemcode.ProxyFailed, Subject: m.Name,
 				Cause: fmt.Sprintf("the proxy cannot read the pg_hba rules of %s, so it uses the last known ones or "+
 					"forwards no client there: %v", m.Name, s.err),
 				Remedy: "make sure that the member runs pgregent and that this member can reach its REST API"}
 		case !isUnreachable && failingFor >= admitTimeout:
-			found[m.Name] = problem.Problem{Code: problem.ProxyFailed, Subject: m.Name,
+			found[m.Name] = problem.Problem{Code: problemcode.ProxyFailed, Subject: m.Name,
 				Cause: fmt.Sprintf("the proxy forwards no client to %s, because its pg_hba rules are unknown: %v", m.Name, s.err),
 				Remedy: "correct any errors in that member's pg_hba.conf and reload PostgreSQL there; make sure that it runs " +
 					"pgregent and that this member may call its REST API"}
@@ -298,7 +299,7 @@ func (a *admission) predictRefusal(rules []pghba.Rule, source netip.Addr) proble
 		}
 		if rule, found := evaluation.FindAdvantage(client, source); found {
 			text := redact.Printable(rule.String())
-			return problem.Problem{Code: problem.ProxyRefusesClients, Subject: text,
+			return problem.Problem{Code: problemcode.ProxyRefusesClients, Subject: text,
 				Cause: fmt.Sprintf("the proxy refuses some clients, because the pg_hba rule %q could give them more access "+
 					"from this member's address than they have from their own", text),
 				Remedy: "make pg_hba treat the clients' addresses like the members' and reload PostgreSQL (see " +

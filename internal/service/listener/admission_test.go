@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 const (
@@ -173,7 +173,7 @@ func TestUnreachableMember(t *testing.T) {
 		<-time.After(unreadableTolerance)
 		found := a.poll(t.Context(), running("pg1", "pg2"))
 		require.Len(t, found, 2)
-		require.Equal(t, problem.ProxyFailed, found[0].Code)
+		require.Equal(t, problemcode.ProxyFailed, found[0].Code)
 	})
 }
 
@@ -198,7 +198,7 @@ func TestPredictRefusal(t *testing.T) {
 				config.ExemptNetworks = []netip.Prefix{netip.MustParsePrefix(c.exempt)}
 			}
 			p := newAdmission(config).predictRefusal(pghba.ParseHostRules(c.hba, nil), source)
-			require.Equal(t, c.want, p.Code == problem.ProxyRefusesClients)
+			require.Equal(t, c.want, p.Code == problemcode.ProxyRefusesClients)
 		})
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -69,7 +70,7 @@ func (c Config) acceptsRemoteClient(client netip.Addr) bool {
 // must keep running without its proxy.
 func Run(ctx context.Context, c Config) {
 	if err := run(ctx, c); err != nil {
-		c.Report([]problem.Problem{{Code: problem.ProxyFailed, Cause: "the proxy cannot start: " + err.Error(),
+		c.Report([]problem.Problem{{Code: problemcode.ProxyFailed, Cause: "the proxy cannot start: " + err.Error(),
 			Remedy: "correct the configuration and restart the agent"}})
 	}
 }
@@ -110,7 +111,7 @@ func run(ctx context.Context, c Config) error {
 		unbound = slices.DeleteFunc(unbound, func(r proxy.Route) bool {
 			_, err := p.Listen(r, c.Addresses[r])
 			if err != nil {
-				found = append(found, problem.Problem{Code: problem.ProxyFailed, Subject: c.Addresses[r],
+				found = append(found, problem.Problem{Code: problemcode.ProxyFailed, Subject: c.Addresses[r],
 					Cause:  "the proxy cannot listen: " + err.Error(),
 					Remedy: "free the port, or correct the section proxy and restart the agent"})
 			}
@@ -124,7 +125,7 @@ func run(ctx context.Context, c Config) error {
 		found = append(found, admission.poll(ctx, members)...)
 		topology, _ := watcher.Topology()
 		if topology.Term == "" && time.Since(started) >= unreadableTolerance {
-			found = append(found, problem.Problem{Code: problem.ProxyFailed,
+			found = append(found, problem.Problem{Code: problemcode.ProxyFailed,
 				Cause:  fmt.Sprintf("the proxy has learned of no leader from %s", c.APIURL),
 				Remedy: "if the cluster has a leader, make sure that this member can call its own REST API at that address"})
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -27,7 +28,7 @@ func TestCertificateNames(t *testing.T) {
 		c.settle()
 		want := []string{"db.example"}
 		require.Equal(t, want, c.a.certificateNames())
-		require.Equal(t, []problem.Code{problem.ProtectedSettingsNotApplied}, c.b.problemCodes())
+		require.Equal(t, []problem.Code{problemcode.ProtectedSettingsNotApplied}, c.b.problemCodes())
 
 		c.b.locked(func() { c.b.certifyErr = nil })
 		time.Sleep(maxRetryBackoff) //nolint:forbidigo // in a synctest bubble

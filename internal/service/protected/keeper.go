@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -381,22 +382,22 @@ func (k *Keeper) publish() {
 
 func (k *Keeper) problems() (found []problem.Problem) {
 	if err := k.unreadableErr; err != nil {
-		found = append(found, problem.Problem{Code: problem.ProtectedSettingsUnreadable,
+		found = append(found, problem.Problem{Code: problemcode.ProtectedSettingsUnreadable,
 			Cause:  "cannot read the protected settings in the DCS, so this member keeps its own: " + err.Error(),
 			Remedy: "give all members the same cluster key and release; if they have them, find out who has written to the DCS"})
 	}
 	if err := k.deriveErr; err != nil {
-		found = append(found, problem.Problem{Code: problem.ProtectedSettingsNotApplied, Subject: "derive",
+		found = append(found, problem.Problem{Code: problemcode.ProtectedSettingsNotApplied, Subject: "derive",
 			Cause:  "the PostgreSQL settings for the backups are out of date: " + err.Error(),
 			Remedy: "correct the cause on this member; pgregent keeps retrying"})
 	}
 	if err := k.certifyErr; err != nil {
-		found = append(found, problem.Problem{Code: problem.ProtectedSettingsNotApplied, Subject: CertificateNamesKey,
+		found = append(found, problem.Problem{Code: problemcode.ProtectedSettingsNotApplied, Subject: CertificateNamesKey,
 			Cause:  "failed to update the names in the member's certificate: " + err.Error(),
 			Remedy: "correct the cause on this member; pgregent keeps retrying"})
 	}
 	if err := k.saveErr; err != nil {
-		found = append(found, problem.Problem{Code: problem.ProtectedSettingsNotApplied, Subject: "save",
+		found = append(found, problem.Problem{Code: problemcode.ProtectedSettingsNotApplied, Subject: "save",
 			Cause:  "failed to save the protected settings: " + err.Error(),
 			Remedy: "check free space and permissions in the state directory; pgregent keeps retrying"})
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/problem"
@@ -464,7 +465,7 @@ func TestKeyReplacement(t *testing.T) {
 		c.c.start()
 		c.settle()
 		require.Equal(t, "one", c.c.command())
-		require.Equal(t, []problem.Code{problem.ProtectedSettingsUnreadable}, c.c.problemCodes())
+		require.Equal(t, []problem.Code{problemcode.ProtectedSettingsUnreadable}, c.c.problemCodes())
 		require.ErrorIs(t, c.c.update(withCommand("stale")), api.ErrRejected)
 		c.c.setKeys(otherKey)
 		c.requireEverywhere(otherKey, "two")
@@ -486,7 +487,7 @@ func TestLaterFormatIsLeftAlone(t *testing.T) {
 		err := c.a.update(withCommand("two"))
 		require.ErrorIs(t, err, api.ErrRejected)
 		require.Equal(t, later, c.stored())
-		require.Equal(t, []problem.Code{problem.ProtectedSettingsUnreadable}, c.a.problemCodes())
+		require.Equal(t, []problem.Code{problemcode.ProtectedSettingsUnreadable}, c.a.problemCodes())
 
 		require.ErrorContains(t, err, "delete the key")
 		c.commit(dcs.Delete(cluster.KeyProtected))
@@ -516,7 +517,7 @@ func TestWithoutKey(t *testing.T) {
 		require.ErrorIs(t, c.c.update(withCommand("one")), ErrNoKey)
 		require.Empty(t, c.c.problemCodes())
 		c.a.set("one")
-		require.Equal(t, []problem.Code{problem.ProtectedSettingsUnreadable}, c.c.problemCodes())
+		require.Equal(t, []problem.Code{problemcode.ProtectedSettingsUnreadable}, c.c.problemCodes())
 	})
 }
 
@@ -533,7 +534,7 @@ func TestFailedDeriveKeepsPreviousResult(t *testing.T) {
 		c.b.stop()
 		c.b.start()
 		require.Equal(t, []string{"push /one"}, c.b.commands())
-		require.Equal(t, []problem.Code{problem.ProtectedSettingsNotApplied}, c.b.problemCodes())
+		require.Equal(t, []problem.Code{problemcode.ProtectedSettingsNotApplied}, c.b.problemCodes())
 
 		c.b.locked(func() { c.b.deriveErr = nil })
 		time.Sleep(maxRetryBackoff) //nolint:forbidigo // Simulated time, in which the member retries.

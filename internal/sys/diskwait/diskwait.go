@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -69,11 +70,11 @@ func (p *WriteTracker) StalledFor(now time.Duration) time.Duration {
 func (p *WriteTracker) Problems(now time.Duration, subject, directory string) []problem.Problem {
 	switch stalled := p.StalledFor(now); {
 	case stalled >= Timeout:
-		return []problem.Problem{{Code: problem.DiskFailed, Subject: subject,
+		return []problem.Problem{{Code: problemcode.DiskFailed, Subject: subject,
 			Cause:  fmt.Sprintf("the disk of %s has completed no write for %v", directory, Timeout),
 			Remedy: "check the kernel log and the storage, and whether the file system is frozen"}}
 	case stalled >= SlowAfter || p.wasSlow:
-		return []problem.Problem{{Code: problem.DiskSlow, Subject: subject,
+		return []problem.Problem{{Code: problemcode.DiskSlow, Subject: subject,
 			Cause:  fmt.Sprintf("a write to %s takes more than %v", directory, SlowAfter),
 			Remedy: "reduce the load on that disk, or move the directory to another one"}}
 	}

@@ -8,20 +8,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestGate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g SerialWriter
 		require.ErrorIs(t, g.Do(func() error { <-time.After(Timeout - time.Second); return io.EOF }), io.EOF)
-		require.Equal(t, problem.DiskSlow, g.Problems("", "")[0].Code)
+		require.Equal(t, problemcode.DiskSlow, g.Problems("", "")[0].Code)
 
 		thaw, began := make(chan struct{}), time.Now()
 		require.ErrorIs(t, g.Do(func() error { <-thaw; return nil }), ErrFailed)
 		require.ErrorIs(t, g.Do(func() error { t.Error("a write overtook another"); return nil }), ErrFailed)
 		require.Equal(t, Timeout, time.Since(began), "only the first caller waits")
-		require.Equal(t, problem.DiskFailed, g.Problems("", "")[0].Code)
+		require.Equal(t, problemcode.DiskFailed, g.Problems("", "")[0].Code)
 
 		close(thaw)
 		synctest.Wait()

@@ -2,6 +2,7 @@ package api
 
 import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -21,11 +22,11 @@ func FindProblem(code problem.Code, statuses ...PollResult) problem.Problem {
 // FindUnknownPrimaryProblem returns a problem that indicates a primary of which the DCS knows nothing, or the zero
 // Problem. A forced failover would add a second one, so it is neither advised nor accepted.
 func FindUnknownPrimaryProblem(c cluster.Cluster, statuses ...PollResult) problem.Problem {
-	if p := FindProblem(problem.UnmanagedPrimary, statuses...); p.Code != "" {
+	if p := FindProblem(problemcode.UnmanagedPrimary, statuses...); p.Code != "" {
 		return p
 	}
 	if c.Initialize.Valid() { // A member that has left for another scope must not prevent a failover in this one.
 		return problem.Problem{}
 	}
-	return FindProblem(problem.ScopeChanged, statuses...)
+	return FindProblem(problemcode.ScopeChanged, statuses...)
 }

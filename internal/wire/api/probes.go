@@ -3,6 +3,7 @@ package api
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -43,7 +44,7 @@ func (p Probes) PromotionObstacle() problem.Problem {
 		refusesAgent := r.Kind == postgres.ProbeLogin && r.Target == "" && r.SQLState != ""
 		isNeeded := refusesAgent || r.Kind == postgres.ProbeWAL || r.Kind == ProbeGuard
 		if isNeeded && r.Outcome == postgres.ProbeFailed {
-			return problem.Problem{Code: problem.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy}
+			return problem.Problem{Code: problemcode.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy}
 		}
 	}
 	return problem.Problem{}

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -65,7 +65,7 @@ func TestRestoreInPlaceWithholdsLogicalSlots(t *testing.T) {
 
 	confirm := confirmCommand(t, c.run("restore", "--in-place", "--to-name", "good", "--force"))
 	c.AwaitHealthy()
-	c.awaitCheck(string(problem.SlotWithheld), strings.Join(confirm, " "))
+	c.awaitCheck(string(problemcode.SlotWithheld), strings.Join(confirm, " "))
 
 	t.Log("A new leader withholds the slot too, and creates one that is declared after the restore.")
 	pg2.Stop()
@@ -76,7 +76,7 @@ func TestRestoreInPlaceWithholdsLogicalSlots(t *testing.T) {
 	c.run("edit-config", "--force", "-s", declareLogicalSlot("users"))
 	pg2.AwaitValue(logicalSlotsSQL, "users")
 	pg1.AwaitValue("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'orders'", "0")
-	c.awaitCheck(string(problem.SlotWithheld))
+	c.awaitCheck(string(problemcode.SlotWithheld))
 
 	t.Log("The printed command creates the slot.")
 	c.run(confirm...)
@@ -84,9 +84,9 @@ func TestRestoreInPlaceWithholdsLogicalSlots(t *testing.T) {
 
 	t.Log("A consumer that has kept its position nevertheless is reported.")
 	confirmPosition(t, pg2, "orders", 1<<40)
-	c.awaitCheck(string(problem.SlotAheadOfWAL))
+	c.awaitCheck(string(problemcode.SlotAheadOfWAL))
 	out, _ := pg2.Command("check", "--format=json")
-	require.NotContains(t, out, string(problem.SlotWithheld))
+	require.NotContains(t, out, string(problemcode.SlotWithheld))
 }
 
 func TestRestoreLostClusterWithholdsLogicalSlots(t *testing.T) {
@@ -95,7 +95,7 @@ func TestRestoreLostClusterWithholdsLogicalSlots(t *testing.T) {
 	c.Members[0].Kill()
 
 	restored := c.Init("new1", "--restore", c.repository, "--key-file", keyFile)
-	c.awaitCheck(string(problem.SlotWithheld))
+	c.awaitCheck(string(problemcode.SlotWithheld))
 	c.run("edit-config", "--force", "-s", declareLogicalSlot("users"))
 	restored.AwaitValue(logicalSlotsSQL, "users")
 	out, _ := restored.Command("check")

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -35,7 +35,7 @@ func TestEmbeddedDaemons(t *testing.T) {
 
 	t.Log("an adopted etcd is restarted")
 	e.Restart(e.Index(standby))
-	rig.Eventually(t, timeout, "the problem clears", func() bool { return standby.ProblemCleared(problem.EmbeddedEtcdDown) })
+	rig.Eventually(t, timeout, "the problem clears", func() bool { return standby.ProblemCleared(problemcode.EmbeddedEtcdDown) })
 
 	t.Log("an ordinary stop includes etcd")
 	c.Witness.Stop()
@@ -76,7 +76,7 @@ func TestEmbeddedLostDirectory(t *testing.T) {
 	n := c.Nodes[0]
 	c.Embedded().Wipe(n)
 	rig.Eventually(t, timeout, "the member reports the remedy", func() bool {
-		return n.HasProblem(problem.EmbeddedEtcdDown, n.EtcdDataDir(), "pgregent dcs restore")
+		return n.HasProblem(problemcode.EmbeddedEtcdDown, n.EtcdDataDir(), "pgregent dcs restore")
 	})
 	require.NoDirExists(t, n.EtcdDataDir()+"/member")
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -79,7 +80,7 @@ func TestPrivilegedFrozenLeader(t *testing.T) {
 			w := c.StartWriter().Slowly()
 			w.FirstAckAt()
 			thaw, began := disks[old].Freeze(), time.Now()
-			awaitProblem(t, old, problem.DiskFailed)
+			awaitProblem(t, old, problemcode.DiskFailed)
 			others := c.OtherNodes(old)
 			rig.Eventually(t, timeout, "another member takes over", func() bool {
 				return others[0].IsPrimary() || others[1].IsPrimary()
@@ -87,7 +88,7 @@ func TestPrivilegedFrozenLeader(t *testing.T) {
 			t.Logf("new primary after %v", time.Since(began))
 			thaw()
 			c.AwaitHealthy(timeout)
-			rig.Eventually(t, timeout, "the problem clears", func() bool { return old.ProblemCleared(problem.DiskFailed) })
+			rig.Eventually(t, timeout, "the problem clears", func() bool { return old.ProblemCleared(problemcode.DiskFailed) })
 			w.Stop()
 			require.Zero(t, w.LostWrites())
 		})
@@ -113,7 +114,7 @@ func TestPrivilegedFrozenStandby(t *testing.T) {
 		leader := c.AwaitReady()
 		frozen := c.OtherNodes(leader)[0]
 		thaw := disks[frozen].Freeze()
-		awaitProblem(t, frozen, problem.DiskSlow)
+		awaitProblem(t, frozen, problemcode.DiskSlow)
 		code, text := leader.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, frozen.Name))
 		require.NotEqual(t, 200, code, text)
 		require.Contains(t, text, "state directory")
@@ -139,7 +140,7 @@ func TestPrivilegedFrozenRaftLeader(t *testing.T) {
 	frozen, postmaster := c.OtherNodes(leader)[0], leader.PostmasterPID()
 	rig.Eventually(t, timeout, "a standby has the raft leader", func() bool { return c.Embedded().MoveLeader(frozen) })
 	disks[frozen].Freeze()
-	awaitProblem(t, frozen, problem.DiskFailed)
+	awaitProblem(t, frozen, problemcode.DiskFailed)
 	terminate(t, frozen)
 	require.True(t, leader.IsPrimary())
 	require.Equal(t, postmaster, leader.PostmasterPID())

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/diagnose/check"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -40,7 +40,7 @@ func awaitCheckOK(m *initrig.Member) {
 func damageByMember(result check.Result) map[string]check.Finding {
 	found := map[string]check.Finding{}
 	for _, f := range result.Findings {
-		if f.Code == problem.DataDamaged {
+		if f.Code == problemcode.DataDamaged {
 			found[f.Member] = f
 		}
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -92,7 +92,7 @@ func TestOutputPluginNotAllowedOnStandby(t *testing.T) {
 	c.Exec("ALTER SYSTEM SET output_plugin_libraries = pgoutput, test_decoding")
 	c.Exec("SELECT pg_reload_conf()")
 	pg1.Run("edit-config", "--force", "-s", "slots.l.type=logical", "-s", "slots.l.database=postgres", "-s", "slots.l.plugin=test_decoding")
-	finding := awaitFinding(pg1, problem.WorseThanLeader)
+	finding := awaitFinding(pg1, problemcode.WorseThanLeader)
 	require.Equal(t, "pg2", finding.Member)
 	require.Contains(t, finding.Cause, "test_decoding")
 	awaitCommandOutput(t, pg1, "would refuse the consumers", "switchover", "--candidate", "pg2", "--dry-run")

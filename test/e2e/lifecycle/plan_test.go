@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -87,7 +87,7 @@ func testPlanNamesDependents(t *testing.T, c *initrig.Cluster) {
 	require.Regexp(t, `(?s)slot "dr".*"site2".*cannot follow.*"batch"`, upgrade)
 	require.NotContains(t, upgrade, "cdc", "an upgrade keeps logical slots")
 	awaitCommandOutput(t, pg1, "no ready copy of cdc", "whatif", "--lost", "pg1")
-	awaitCommandOutput(t, pg1, string(problem.SlotUndeclared), "check", "--format", "json")
+	awaitCommandOutput(t, pg1, string(problemcode.SlotUndeclared), "check", "--format", "json")
 
 	remedy := exec.Command("sh", "-c", regexp.MustCompile("`(pgregent [^`]*slots.dr[^`]*)`").FindStringSubmatch(upgrade)[1])
 	remedy.Env = []string{"PATH=" + rig.ProgramPath(""), "PATRONICTL_CONFIG_FILE=" + pg1.Config}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/problem"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -84,7 +84,7 @@ func TestServersThatStartNoSessions(t *testing.T) {
 	standby.AwaitValue("SELECT count(*)::text FROM partitioned", "0")
 	removeSharedMemoryFiles(t, standby)
 	awaitReadPort(1)
-	require.Contains(t, get(standby, "/patroni"), string(problem.NewSessionsFail))
+	require.Contains(t, get(standby, "/patroni"), string(problemcode.NewSessionsFail))
 	awaitReadPort(2)
 	standby.AwaitValue("SELECT pg_is_in_recovery()::text", "true")
 
@@ -95,7 +95,7 @@ func TestServersThatStartNoSessions(t *testing.T) {
 		t.Log("the leader hands over:", table)
 		acknowledged := commitUntilDisconnected(t, leader, table)
 		provoke(leader)
-		alert := fmt.Sprintf(`code="%s",severity="critical",member="%s"} 1`, problem.NewSessionsFail, leader.Name)
+		alert := fmt.Sprintf(`code="%s",severity="critical",member="%s"} 1`, problemcode.NewSessionsFail, leader.Name)
 		require.True(t, initrig.Await(func() bool { return strings.Contains(get(leader, "/metrics"), alert) }))
 		get(leader, "/primary") // It requires the status 200.
 
@@ -157,14 +157,14 @@ func TestPrivilegedOverloadStopsNothing(t *testing.T) {
 		}
 		clients.Wait()
 		cancel()
-		t.Logf("%s: the leader has raised %s %d times so far", load.name, problem.NewSessionsBlocked,
-			strings.Count(leader.Log(), "condition="+string(problem.NewSessionsBlocked)+" cause="))
+		t.Logf("%s: the leader has raised %s %d times so far", load.name, problemcode.NewSessionsBlocked,
+			strings.Count(leader.Log(), "condition="+string(problemcode.NewSessionsBlocked)+" cause="))
 		for _, m := range g.Members {
 			require.NotContains(t, m.Log(), string(policy.ReasonSessionsFail), load.name)
-			require.NotContains(t, m.Log(), string(problem.NewSessionsFail), load.name)
+			require.NotContains(t, m.Log(), string(problemcode.NewSessionsFail), load.name)
 		}
 	}
-	require.Contains(t, leader.Log(), string(problem.NewSessionsBlocked), "the load was too light")
+	require.Contains(t, leader.Log(), string(problemcode.NewSessionsBlocked), "the load was too light")
 	require.Equal(t, leader, g.AwaitHealthy())
 	for i, m := range g.Members {
 		require.Equal(t, postmasters[i], postmasterOf(t, m), "%s was restarted", m.Name)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -391,16 +392,16 @@ func (d *Node) Reason() policy.Reason {
 }
 
 // Problems returns the problems that the member reports, except those that the test setup causes. If the member does
-// not respond, the result is one problem with the code [problem.APIUnreachable].
+// not respond, the result is one problem with the code [problemcode.APIUnreachable].
 func (d *Node) Problems() []problem.Problem {
 	s, ok := d.status()
 	if !ok {
-		return []problem.Problem{{Code: problem.APIUnreachable, Cause: "no response to the test's request"}}
+		return []problem.Problem{{Code: problemcode.APIUnreachable, Cause: "no response to the test's request"}}
 	}
 	return slices.DeleteFunc(problem.Merge(s.Pgregent.ProblemDetails, s.Pgregent.Problems), func(p problem.Problem) bool {
 		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
-		openAPI := d.netns != nil && p.Code == problem.InsecureConfig && strings.Contains(p.Cause, "REST API")
-		return openAPI || p.Code == problem.FsyncOff
+		openAPI := d.netns != nil && p.Code == problemcode.InsecureConfig && strings.Contains(p.Cause, "REST API")
+		return openAPI || p.Code == problemcode.FsyncOff
 	})
 }
 

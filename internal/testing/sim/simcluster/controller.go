@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -88,7 +89,7 @@ func (n *Node) observe(connErr error) postgres.Status {
 		Replacement: n.replacement.Replacement,
 		Disks:       []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
 	if n.postgresFault == faultDegraded {
-		s.Problems = []problem.Problem{{Code: problem.WorseThanLeader, Cause: "a locale is missing"}}
+		s.Problems = []problem.Problem{{Code: problemcode.WorseThanLeader, Cause: "a locale is missing"}}
 	}
 	if n.postgresFault == faultDiskFull {
 		s.Disks[0].Free = 0

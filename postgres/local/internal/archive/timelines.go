@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
@@ -137,7 +138,7 @@ func (a *Archiver) PollForeignTimelines(ctx context.Context, st postgres.Status)
 	defer s.mu.Unlock()
 	if !st.Responding {
 		// Keep reporting a restore_command that hangs, because it may be the reason why the server does not start.
-		return slices.DeleteFunc(slices.Clone(s.problems), func(p problem.Problem) bool { return p.Code != problem.RestoreCommandHangs })
+		return slices.DeleteFunc(slices.Clone(s.problems), func(p problem.Problem) bool { return p.Code != problemcode.RestoreCommandHangs })
 	}
 	command := a.conf.ArchiveAccess().RestoreCommand
 	if isDue := st.At >= s.dueAt || command != s.command; isDue && !s.running {
@@ -173,7 +174,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	}
 	if time.Since(began) > reserveTimeout || errors.Is(fetching.Err(), context.DeadlineExceeded) {
 		found = append(found, problem.Problem{
-			Code: problem.RestoreCommandHangs,
+			Code: problemcode.RestoreCommandHangs,
 			Cause: fmt.Sprintf("restore_command did not return within %v; that delays a failover or restart by several seconds, "+
 				"and a promotion would go on without the WAL archive", reserveTimeout),
 			Remedy: "repair the WAL archive, or remove restore_command",
@@ -187,7 +188,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
 	if a.isOnForeignTimeline(ctx, wal.HistoryFileName(st.Timeline)) {
 		found = append(found, problem.Problem{
-			Code: problem.TimelineCollision,
+			Code: problemcode.TimelineCollision,
 			Cause: fmt.Sprintf("timeline %d in the WAL archive belongs to another server, so the cluster's timeline %[1]d "+
 				"cannot be restored from the archive, and archiving may be blocked", st.Timeline),
 			Remedy: fmt.Sprintf("stop that server, move the files %08X* out of the archive (the history file last), "+
@@ -197,7 +198,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	// Only a primary can tell that a later timeline in the archive is foreign. For a standby, it may be a new leader's.
 	if st.Role == postgres.RolePrimary && hasNext {
 		found = append(found, problem.Problem{
-			Code: problem.StrayTimeline,
+			Code: problemcode.StrayTimeline,
 			Cause: fmt.Sprintf("the WAL archive has timeline %d, which is not part of the cluster's history; the members "+
 				"ignore it, but a restore to the latest timeline would follow it", next),
 			Remedy: "turn archiving off on the server that wrote it, such as a test restore, and run `pgregent switchover` " +

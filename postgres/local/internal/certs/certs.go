@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
@@ -145,13 +146,13 @@ func (w *Watcher) FillStatus(st *postgres.Status, now time.Time) {
 	switch {
 	case w.loadErr != nil:
 		st.Problems = append(st.Problems, problem.Problem{
-			Code:   problem.TLSFilesInvalid,
+			Code:   problemcode.TLSFilesInvalid,
 			Cause:  fmt.Sprintf("PostgreSQL cannot load its TLS files: %v", w.loadErr),
 			Remedy: "correct the files; PostgreSQL keeps the previous certificate but would fail to restart",
 		})
 	case !w.expiresAt.IsZero() && now.After(w.expiresAt):
 		st.Problems = append(st.Problems, problem.Problem{
-			Code:   problem.CertificateExpired,
+			Code:   problemcode.CertificateExpired,
 			Cause:  fmt.Sprintf("PostgreSQL's certificate %s expired on %s", w.files.Cert, w.expiresAt.UTC().Format(time.DateOnly)),
 			Remedy: "replace the certificate",
 		})

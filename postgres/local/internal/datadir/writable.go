@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
@@ -36,7 +37,7 @@ func (d *Dir) UnwritableDirProblems(c Control) (found []problem.Problem) {
 	for _, name := range names {
 		path := d.Join(name)
 		if err := checkWritable(path, true); isWriteDenied(err) { // DescribeMissingParts reports a directory that is unavailable.
-			found = append(found, problem.Problem{Code: problem.DirectoryUnwritable, Subject: name,
+			found = append(found, problem.Problem{Code: problemcode.DirectoryUnwritable, Subject: name,
 				Cause: fmt.Sprintf("PostgreSQL cannot create files in %s: %v", path, err), Remedy: d.PermissionRemedy(UnwritablePath{path, err})})
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -148,7 +149,7 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 			continue
 		}
 		p := problem.Problem{
-			Code:    problem.PasswordRejected,
+			Code:    problemcode.PasswordRejected,
 			Subject: Account(w).String(),
 			Cause: fmt.Sprintf("the configured password of user %q (%v) is rejected by PostgreSQL at %s",
 				is.current.Username, Account(w), is.rejection.address),

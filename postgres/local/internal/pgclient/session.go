@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -42,7 +43,7 @@ func (cl *Client) ConnectLocal(ctx context.Context, params map[string]string) (*
 			if database != cl.cfg.Database {
 				text += ", so the agent connects to " + database + ", which can make CREATE DATABASE fail"
 			}
-			cl.setSessionProblem(problem.Problem{Code: problem.SessionRejected, Cause: text, Remedy: cl.sessionRemedy(ctx, conn)})
+			cl.setSessionProblem(problem.Problem{Code: problemcode.SessionRejected, Cause: text, Remedy: cl.sessionRemedy(ctx, conn)})
 			conn.CustomData()[fallbackKey] = true
 			return conn, nil
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
@@ -34,7 +35,7 @@ func SourceLackedFileProblems(dir *datadir.Dir) []problem.Problem {
 		return nil
 	}
 	return []problem.Problem{{
-		Code: problem.RelationFilesMissing,
+		Code: problemcode.RelationFilesMissing,
 		Cause: "the leader that this member was rewound to lacks relation files, so their tables or indexes are damaged " +
 			"on both; this member's copies are preserved in " + path,
 		Remedy: "switch over to a member that has the files and reinitialize the others, or restore the relations; " +

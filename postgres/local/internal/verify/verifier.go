@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -117,10 +118,10 @@ func (v *Verifier) Problems(role postgres.Role) []problem.Problem {
 	}
 	reinit := fmt.Sprintf("`pgregent reinit %s %s --force --wait`", v.cfg.Scope, v.cfg.Name)
 	if role != postgres.RolePrimary {
-		return []problem.Problem{{Code: problem.DataDamaged, Cause: "the data of this member is damaged: " + damage,
+		return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of this member is damaged: " + damage,
 			Remedy: "unless the leader is damaged too, run " + reinit}}
 	}
-	return []problem.Problem{{Code: problem.DataDamaged, Cause: "the data of the primary is damaged: " + damage,
+	return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of the primary is damaged: " + damage,
 		Remedy: fmt.Sprintf("run `pgregent switchover %s --force` and then %s; if no standby is sound, restore a backup",
 			v.cfg.Scope, reinit)}}
 }

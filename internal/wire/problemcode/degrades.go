@@ -1,9 +1,11 @@
-package problem
+package problemcode
+
+import "github.com/pgregent/pgregent/problem"
 
 // Degrades reports whether a member with this problem would serve clients worse than one without it. Such a member loses
 // an election to a sound member that has as much WAL, and a switchover to it must be allowed explicitly. It is still
 // promoted if the alternative is to lose commits or to have no primary.
-func (c Code) Degrades() bool {
+func Degrades(c problem.Code) bool {
 	switch c {
 	case WorseThanLeader, PromotionBlocked, DataDamaged, DirectoryUnwritable, NewSessionsFail, NewSessionsRejected:
 		return true
@@ -12,9 +14,9 @@ func (c Code) Degrades() bool {
 }
 
 // DegradationCause returns the cause of the first problem that degrades a member, or "" if none does.
-func DegradationCause(problems []Problem) string {
+func DegradationCause(problems []problem.Problem) string {
 	for _, p := range problems {
-		if p.Code.Degrades() {
+		if Degrades(p.Code) {
 			return p.Cause
 		}
 	}
