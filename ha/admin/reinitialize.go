@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -32,7 +32,7 @@ func (c *Client) PlanReinitialize(ctx context.Context, member string, o Reinitia
 	if err := ops.CheckReinitializeRole(s.Cluster, member, false); err != nil {
 		return Plan{}, err
 	}
-	if why := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" {
+	if why := planned.WhyOperationBlocked(s.Cluster, planned.OpMemberRestart, time.Now()); why != "" {
 		return Plan{}, newError(ErrRejected, "%s", why)
 	}
 	source := "the leader, or a running member tagged clonefrom"

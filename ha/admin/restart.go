@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -115,7 +116,7 @@ func (c *Client) PlanRestart(ctx context.Context, members []string, o RestartOpt
 	if err := cmp.Or(o.check(s.Config.Pause), ops.CheckRestartTime(o.At, time.Now())); err != nil {
 		return plan, err
 	}
-	if why := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now()); why != "" && o.At.IsZero() {
+	if why := planned.WhyOperationBlocked(s.Cluster, planned.OpMemberRestart, time.Now()); why != "" && o.At.IsZero() {
 		return plan, newError(ErrRejected, "%s", why)
 	}
 	for _, name := range members {
@@ -178,7 +179,7 @@ func (c *Client) Restart(ctx context.Context, member string, o RestartOptions) e
 // classOfRestartResponse returns the class of a negative response to POST /restart. Patroni's API uses status 503 for a
 // refusal, a failure and a timeout alike, so only the text tells them apart.
 func classOfRestartResponse(s ops.State, r response) error {
-	excluded := policy.WhyOperationBlocked(s.Cluster, policy.OpMemberRestart, time.Now())
+	excluded := planned.WhyOperationBlocked(s.Cluster, planned.OpMemberRestart, time.Now())
 	isExcluded := excluded != "" && strings.HasSuffix(r.text, excluded)
 	switch {
 	case strings.Contains(r.text, ErrConditionsNotMet.Error()):

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -196,7 +196,7 @@ func describeRestartStep(s ops.State, step RestartStep) string {
 		return "switch over from " + step.Member + " and restart it as a standby: writes pause for the switchover"
 	case step.Method == RestartInPlace:
 		return "restart " + step.Member + " in place: it remains the leader, and accepts no writes meanwhile"
-	case policy.RollingRestartToleratesDisconnected(s.Cluster, step.Member):
+	case planned.RollingRestartToleratesDisconnected(s.Cluster, step.Member):
 		return "restart the delayed standby " + step.Member + " and wait until it is running"
 	}
 	return "restart the standby " + step.Member + " and wait until it has caught up"

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -111,7 +112,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return false, err
 	case policy.StartWhilePaused:
 		return true, n.startStoppedServerInPause()
-	case policy.UpdateRollingRestart:
+	case planned.UpdateRollingRestart:
 		return true, n.updateRollingRestart(ctx, a.Record)
 	case policy.Refuse:
 		if a.Request == policy.RequestRolling {
@@ -129,25 +130,25 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.EndPreparation:
 		n.preparer.discard()
 		return false, nil
-	case policy.WriteUpgrade:
+	case planned.WriteUpgrade:
 		return true, n.writeUpgradeRecord(ctx, a.Record)
-	case policy.CommitUpgrade:
+	case planned.CommitUpgrade:
 		return true, n.commitUpgrade(ctx, a.Record)
-	case policy.StartUpgradeJob:
+	case planned.StartUpgradeJob:
 		n.upgrade.StartJob(ctx, a.Kind, n.maxFinalCheckpointDuration())
 		return false, nil
-	case policy.CancelUpgradeJob:
+	case planned.CancelUpgradeJob:
 		n.upgrade.CancelJob()
 		return false, nil
-	case policy.WriteRestore:
+	case planned.WriteRestore:
 		return true, n.writeRestoreRecord(ctx, a.Record)
-	case policy.CommitRestore:
+	case planned.CommitRestore:
 		return true, n.commitRestore(ctx, a.Record)
-	case policy.StartRestoreJob:
+	case planned.StartRestoreJob:
 		metadata, _ := n.lease.Metadata()
 		n.restore.StartJob(ctx, a, n.maxFinalCheckpointDuration(), metadata.HighestTimeline)
 		return false, nil
-	case policy.CancelRestoreJob:
+	case planned.CancelRestoreJob:
 		n.restore.CancelJob()
 		return false, nil
 	case policy.CancelTask:
@@ -205,18 +206,18 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		})
 	case policy.Restart:
 		return n.beginRestart(ctx, a)
-	case policy.UpgradePrimary:
+	case planned.UpgradePrimary:
 		return n.beginUpgradePrimary(ctx)
-	case policy.Relink:
+	case planned.Relink:
 		n.beginRelink(ctx, a)
-	case policy.SwitchVersion:
+	case planned.SwitchVersion:
 		return n.beginSwitchVersion(ctx, a)
-	case policy.RollBackUpgrade:
+	case planned.RollBackUpgrade:
 		n.beginRollBackUpgrade(ctx)
-	case policy.EndBranch:
-		return n.startRestoreTask(ctx, policy.TaskEndBranch, n.endBranch)
-	case policy.InstallCopy:
-		return n.startRestoreTask(ctx, policy.TaskInstallCopy, n.installCopy)
+	case planned.EndBranch:
+		return n.startRestoreTask(ctx, planned.TaskEndBranch, n.endBranch)
+	case planned.InstallCopy:
+		return n.startRestoreTask(ctx, planned.TaskInstallCopy, n.installCopy)
 	case policy.Disconnect:
 		n.beginStopStreaming(ctx)
 	case policy.Stop:

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -19,13 +20,13 @@ var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 			"replication credentials and free disk space; pgregent keeps retrying"},
 	policy.TaskRewind: {Code: problemcode.RewindFailed, Cause: "rewind",
 		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
-	policy.TaskRelink: {Code: problemcode.UpgradeStepFailed, Cause: "relinking",
+	planned.TaskRelink: {Code: problemcode.UpgradeStepFailed, Cause: "relinking",
 		Remedy: "correct the error; pgregent retries, and clones the member once a primary of the new version runs"},
-	policy.TaskSwitchVersion: {Code: problemcode.UpgradeStepFailed, Cause: "switching to the new version",
+	planned.TaskSwitchVersion: {Code: problemcode.UpgradeStepFailed, Cause: "switching to the new version",
 		Remedy: "correct the error; pgregent keeps retrying"},
-	policy.TaskRollBackUpgrade: {Code: problemcode.UpgradeStepFailed, Cause: "rolling back the upgrade",
+	planned.TaskRollBackUpgrade: {Code: problemcode.UpgradeStepFailed, Cause: "rolling back the upgrade",
 		Remedy: "correct the error; pgregent keeps retrying"},
-	policy.TaskInstallCopy: {Code: problemcode.RestoreStepFailed, Cause: "installing the restored copy",
+	planned.TaskInstallCopy: {Code: problemcode.RestoreStepFailed, Cause: "installing the restored copy",
 		Remedy: "correct the error; pgregent retries, and rewinds or clones the member once a restored primary runs"},
 	policy.TaskInitdb: {Code: problemcode.InitdbFailed, Cause: "bootstrap",
 		Remedy: "check the bootstrap section of the configuration file and the data directory; pgregent keeps retrying"},

@@ -28,6 +28,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -407,7 +408,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.publishReport(v, d)
 	n.probeMonitor.retryFailedIfDue(ctx, n.runProbes)
 	n.monitor.evaluateIfDue(ctx)
-	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
+	n.report.recordDecision(recording.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again
 }
 

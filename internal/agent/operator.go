@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/ops"
@@ -129,7 +130,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	if err := ops.CheckReinitializeRole(n.store.Cluster, n.cfg.Name, open); err != nil {
 		return err
 	}
-	blocked := policy.WhyOperationBlocked(n.store.Cluster, policy.OpMemberRestart, n.host.Date())
+	blocked := planned.WhyOperationBlocked(n.store.Cluster, planned.OpMemberRestart, n.host.Date())
 	switch {
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -389,7 +390,7 @@ func (n *Node) stateAndRole() (state, role string) {
 			role = cluster.RolePrimary
 		}
 		return cluster.StateRestarting, role
-	case policy.TaskUpgradePrimary, policy.TaskEndBranch:
+	case planned.TaskUpgradePrimary, planned.TaskEndBranch:
 		if !s.Responding {
 			return cluster.StateRestarting, cluster.RolePrimary
 		}

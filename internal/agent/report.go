@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -235,7 +236,7 @@ func actionNames(as []policy.Action) []string {
 }
 
 // recordDecision stores a decision record.
-func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
+func (r *report) recordDecision(q recording.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *api.Operation) {
 	took := r.host.Now() - began
 	r.counters.RecordOperation("loop_cycles_total", "loop_seconds_total", "", took, nil)
@@ -349,6 +350,6 @@ func (n *Node) View() policy.View {
 	if len(all) == 0 {
 		return policy.View{}
 	}
-	v, _ := all[len(all)-1].View.(policy.View)
-	return v
+	v, _ := all[len(all)-1].View.(recording.View)
+	return policy.View(v)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -23,12 +24,12 @@ import (
 // keepBranchTimeout limits the archiving of the last WAL in the cutover of a restore in place. Clients are waiting.
 const keepBranchTimeout = 30 * time.Second
 
-// writeRestoreRecord carries out policy.WriteRestore.
+// writeRestoreRecord carries out planned.WriteRestore.
 func (n *Node) writeRestoreRecord(ctx context.Context, r cluster.Restore) error {
 	return n.commitAndApply(ctx, ops.RestoreTxn(r))
 }
 
-// commitRestore carries out policy.CommitRestore.
+// commitRestore carries out planned.CommitRestore.
 //
 // Safety: the transaction is a renewal, so it is conditional on the lease record. A member with the old data has either
 // acquired the lease before, in which case this transaction fails, or it finds the new lineage in the record that it would
@@ -74,7 +75,7 @@ func (n *Node) startRestoreTask(ctx context.Context, kind policy.TaskKind, f fun
 	return nil
 }
 
-// endBranch carries out policy.EndBranch. The policy then commits the restore, or starts the primary again.
+// endBranch carries out planned.EndBranch. The policy then commits the restore, or starts the primary again.
 //
 // Safety: as in a restart, the epoch stays open and the loop renews the lease.
 func (n *Node) endBranch(ctx context.Context) error {
@@ -85,7 +86,7 @@ func (n *Node) endBranch(ctx context.Context) error {
 	defer stopRefreshing()
 	if ctx.Err() != nil {
 		stopRefreshing()
-		if t := n.tasks.Current; t != nil && t.kind == policy.TaskEndBranch { // No fence has replaced this task.
+		if t := n.tasks.Current; t != nil && t.kind == planned.TaskEndBranch { // No fence has replaced this task.
 			n.publisher.notifyCallbacks(callbacks.OnRestart, cluster.RolePrimary, epoch) // Callbacks resume the clients.
 		}
 		return ctx.Err()
@@ -97,11 +98,11 @@ func (n *Node) endBranch(ctx context.Context) error {
 	if state := n.server.ObserveNow(ctx).Control.State; state != postgres.ControlShutDown {
 		return fmt.Errorf("PostgreSQL was not shut down cleanly (%s)", state)
 	}
-	n.tracer.StartPhase(string(policy.TaskEndBranch))
+	n.tracer.StartPhase(string(planned.TaskEndBranch))
 	return sched.RunWithTimeout(ctx, n.host, keepBranchTimeout, n.restore.KeepBranch)
 }
 
-// installCopy carries out policy.InstallCopy.
+// installCopy carries out planned.InstallCopy.
 func (n *Node) installCopy(ctx context.Context) error {
 	// The data is about to be replaced, so a shutdown checkpoint would only prolong the outage.
 	if n.guard.Postmaster.Running {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -31,7 +31,7 @@ func (w nonWakingCluster) Commit(ctx context.Context, txn dcs.Txn) (err error) {
 	return err
 }
 
-// updateRollingRestart carries out policy.UpdateRollingRestart.
+// updateRollingRestart carries out planned.UpdateRollingRestart.
 func (n *Node) updateRollingRestart(ctx context.Context, r cluster.RollingRestart) error {
 	txn := ops.RollingRestartTxn(r)
 	if r.Step.Method == cluster.RestartBySwitchover {
@@ -57,12 +57,12 @@ func (n *Node) failRollingRestart(ctx context.Context, why string) error {
 }
 
 // rollingRestartView returns the policy's view of an active rolling restart.
-func (n *Node) rollingRestartView() policy.RollingRestart {
+func (n *Node) rollingRestartView() planned.RollingRestart {
 	r := n.store.RollingRestart
 	if !r.Active() {
-		return policy.RollingRestart{}
+		return planned.RollingRestart{}
 	}
-	v := policy.RollingRestart{VersionAge: n.host.Now() - n.store.RollingRestartSeenAt, PostmasterStart: n.publishedPostmasterStart()}
+	v := planned.RollingRestart{VersionAge: n.host.Now() - n.store.RollingRestartSeenAt, PostmasterStart: n.publishedPostmasterStart()}
 	v.FellBack = n.fellBackAt > n.store.RollingRestartSeenAt
 	if !r.ScheduledAt.IsZero() {
 		v.ScheduledIn = r.ScheduledAt.Sub(n.host.Date())

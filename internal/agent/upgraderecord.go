@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// writeUpgradeRecord carries out policy.WriteUpgrade.
+// writeUpgradeRecord carries out planned.WriteUpgrade.
 func (n *Node) writeUpgradeRecord(ctx context.Context, u cluster.Upgrade) error {
 	return n.commitAndApply(ctx, ops.UpgradeTxn(u))
 }
@@ -53,7 +53,7 @@ func (n *Node) addSystemIDChange(step *lease.Step, u cluster.Upgrade, systemID s
 	return nil
 }
 
-// commitUpgrade carries out policy.CommitUpgrade.
+// commitUpgrade carries out planned.CommitUpgrade.
 //
 // Safety: the transaction is a renewal, so it is conditional on the lease record. A standby of the old version has
 // either acquired the lease before, in which case this transaction fails, or it reads the committed upgrade before it

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -46,7 +47,7 @@ func (n *Node) beginUpgradePrimary(ctx context.Context) error {
 	}
 	u, epoch := n.store.Upgrade, n.lease.Epoch()
 	n.server.ExpectExitOf(n.guard.Postmaster.PID)
-	n.startUpgradeTask(ctx, policy.TaskUpgradePrimary, "", func(ctx context.Context) error { return n.upgradePrimary(ctx, u, epoch) })
+	n.startUpgradeTask(ctx, planned.TaskUpgradePrimary, "", func(ctx context.Context) error { return n.upgradePrimary(ctx, u, epoch) })
 	return nil
 }
 
@@ -62,7 +63,7 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	drainErr := sched.RunWithTimeout(ctx, n.host, slotDrainTimeout, n.postgres.DrainSlots)
 	if ctx.Err() != nil {
 		stopRefreshing()
-		if t := n.tasks.Current; t != nil && t.kind == policy.TaskUpgradePrimary { // No fence has replaced this task.
+		if t := n.tasks.Current; t != nil && t.kind == planned.TaskUpgradePrimary { // No fence has replaced this task.
 			n.publisher.notifyCallbacks(callbacks.OnRestart, cluster.RolePrimary, epoch) // Callbacks resume the clients.
 		}
 		return ctx.Err()
@@ -82,7 +83,7 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	if state := n.server.ObserveNow(ctx).Control.State; state != postgres.ControlShutDown {
 		return fmt.Errorf("PostgreSQL was not shut down cleanly (%s)", state)
 	}
-	n.tracer.StartPhase(string(policy.TaskUpgradePrimary))
+	n.tracer.StartPhase(string(planned.TaskUpgradePrimary))
 	timeout := max(upgradeTimeoutFactor*u.PredictedOutage, minUpgradeTimeout)
 	return sched.RunWithTimeout(ctx, n.host, timeout, func(ctx context.Context) error {
 		return n.postgres.UpgradePrimary(ctx, u.ID)
@@ -108,10 +109,10 @@ func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
 	}
 }
 
-func (n *Node) beginRelink(ctx context.Context, a policy.Relink) {
+func (n *Node) beginRelink(ctx context.Context, a planned.Relink) {
 	id := n.store.Upgrade.ID
 	source, _ := n.store.Member(a.Member)
-	n.startUpgradeTask(ctx, policy.TaskRelink, a.Member, func(ctx context.Context) error {
+	n.startUpgradeTask(ctx, planned.TaskRelink, a.Member, func(ctx context.Context) error {
 		if source.APIURL == "" {
 			return fmt.Errorf("%s, which has the new catalogs, is not in the DCS", a.Member)
 		}
@@ -126,13 +127,13 @@ func (n *Node) beginRelink(ctx context.Context, a policy.Relink) {
 	})
 }
 
-func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) error {
+func (n *Node) beginSwitchVersion(ctx context.Context, a planned.SwitchVersion) error {
 	if err := n.lineage.MarkRestartDue(); err != nil {
 		// PostgreSQL must be started again even if the cluster is paused, or the upgrade would stay half done.
 		return err
 	}
 	u, id := n.store.Upgrade, n.server.Upgrade.ID
-	n.startUpgradeTask(ctx, policy.TaskSwitchVersion, "", func(ctx context.Context) (err error) {
+	n.startUpgradeTask(ctx, planned.TaskSwitchVersion, "", func(ctx context.Context) (err error) {
 		if a.ForClone {
 			err = n.postgres.UpgradeByClone(ctx, u.ID, upgrade.TargetVersion(u))
 		} else {
@@ -152,7 +153,7 @@ func (n *Node) beginSwitchVersion(ctx context.Context, a policy.SwitchVersion) e
 }
 
 func (n *Node) beginRollBackUpgrade(ctx context.Context) {
-	n.startUpgradeTask(ctx, policy.TaskRollBackUpgrade, "", func(ctx context.Context) error {
+	n.startUpgradeTask(ctx, planned.TaskRollBackUpgrade, "", func(ctx context.Context) error {
 		if err := n.postgres.RollBackUpgrade(ctx); err != nil {
 			return err
 		}

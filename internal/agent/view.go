@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -46,11 +47,9 @@ func (n *Node) buildPolicyView() policy.View {
 		Retries:     n.tasks.LastOutcome.retries,
 		Stopping:    n.stopping,
 		Preparation: n.preparer.view(),
-		Upgrade:     n.upgrade.View(now),
-		Restore:     n.restore.View(now),
 	}
 	n.requests.addToView(&v)
-	v.RollingRestart = n.rollingRestartView()
+	v.Planned = planned.Operations{Upgrade: n.upgrade.View(now), Restore: n.restore.View(now), RollingRestart: n.rollingRestartView()}
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.Lease.Holder
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -44,7 +45,7 @@ func TestNodeMethods(t *testing.T) {
 		text, err := json.Marshal(node.Decisions())
 		require.NoError(t, err)
 		var records []struct {
-			policy.Input
+			recording.Input
 			Reason string
 		}
 		require.NoError(t, json.Unmarshal(text, &records))

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -116,7 +116,7 @@ func (m DCSMove) checkLeaderMayMove(from, to State) error {
 	case to.Initialize.Present && to.Initialize.SystemID != from.Initialize.SystemID:
 		return errors.New("the new DCS holds another cluster with this name; delete it with pgregent remove")
 	}
-	if why := policy.WhyOperationBlocked(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
+	if why := planned.WhyOperationBlocked(from.Cluster, planned.OpDCSMove, m.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil
@@ -234,7 +234,7 @@ func (m DCSMove) checkLeaseCannotExpire(from State) error {
 	case !isLeasePaused || hasUnpausedMember:
 		return errors.New("not all members have applied the pause")
 	}
-	if why := policy.WhyOperationBlocked(from.Cluster, policy.OpDCSMove, m.Host.Now()); why != "" {
+	if why := planned.WhyOperationBlocked(from.Cluster, planned.OpDCSMove, m.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil

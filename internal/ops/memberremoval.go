@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -215,7 +215,7 @@ func (r MemberRemoval) checkNoConflictingOperation(s State) error {
 	if r.isSlotDropPending(s) {
 		c.MemberRemoval = cluster.MemberRemoval{}
 	}
-	if why := policy.WhyOperationBlocked(c, policy.OpMemberRemoval, r.Host.Now()); why != "" {
+	if why := planned.WhyOperationBlocked(c, planned.OpMemberRemoval, r.Host.Now()); why != "" {
 		return errors.New(why)
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -59,7 +59,7 @@ func refuseRestore(format string, args ...any) (cluster.Restore, error) {
 // NewRestore returns the record of a new restore in place, or why the state of the cluster does not allow one. target
 // describes the point in time.
 func NewRestore(s State, target, author string, now time.Time) (cluster.Restore, error) {
-	for _, why := range []string{policy.WhyOperationBlocked(s.Cluster, policy.OpRestore, now), policy.WhyNotRestorable(s.Cluster, s.Config.Dynamic)} {
+	for _, why := range []string{planned.WhyOperationBlocked(s.Cluster, planned.OpRestore, now), planned.WhyNotRestorable(s.Cluster, s.Config.Dynamic)} {
 		if why != "" {
 			return refuseRestore("%s", why)
 		}
@@ -71,7 +71,7 @@ func NewRestore(s State, target, author string, now time.Time) (cluster.Restore,
 	for _, m := range s.Members {
 		running = append(running, m.Name)
 	}
-	if why := policy.WhyTooFewCopies(s.Cluster, running); why != "" {
+	if why := planned.WhyTooFewCopies(s.Cluster, running); why != "" {
 		return refuseRestore("%s", why)
 	}
 	item, _ := s.Snapshot.Item(lease.KeyLease)
@@ -100,7 +100,7 @@ func ConfirmedRestore(c cluster.Cluster, id string) (cluster.Restore, error) {
 		return refuseRestore("the copy on the leader %s has not reached the target yet; `pgregent list` shows the progress", r.Leader)
 	}
 	r.State, r.Members = cluster.RestoreConfirmed, MembersWithCopies(c)
-	if why := policy.WhyTooFewCopies(c, r.Members); why != "" {
+	if why := planned.WhyTooFewCopies(c, r.Members); why != "" {
 		return refuseRestore("%s", why)
 	}
 	return r, nil

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -53,14 +53,14 @@ func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingResta
 // checkRollingRestart returns a *api.Refusal if the new rolling restart r cannot be accepted. A scheduled one needs a
 // healthy cluster only when it is due.
 func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
-	op := policy.OpRollingRestart
+	op := planned.OpRollingRestart
 	if !r.ScheduledAt.IsZero() {
-		op = policy.OpScheduledRollingRestart
+		op = planned.OpScheduledRollingRestart
 	}
-	if why := policy.WhyOperationBlocked(c, op, r.RequestedAt); why != "" {
+	if why := planned.WhyOperationBlocked(c, op, r.RequestedAt); why != "" {
 		return &api.Refusal{Conflict: true, Text: why}
 	}
-	if why := policy.WhyNoRollingRestart(c, r); why != "" {
+	if why := planned.WhyNoRollingRestart(c, r); why != "" {
 		return &api.Refusal{Text: why}
 	}
 	if !r.ScheduledAt.IsZero() {
@@ -69,7 +69,7 @@ func checkRollingRestart(c cluster.Cluster, r cluster.RollingRestart) error {
 	if _, ok := c.Member(c.Leader.Name); !ok {
 		return &api.Refusal{Text: "the cluster has no leader; `pgregent explain` shows why"}
 	}
-	if why := policy.WhyAnyMemberDown(c); why != "" {
+	if why := planned.WhyAnyMemberDown(c); why != "" {
 		return &api.Refusal{Text: why + "; all members must be up, so repair that member first"}
 	}
 	return nil

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -27,13 +27,13 @@ func WhyNotSettled(c cluster.Cluster, now time.Time) string {
 	case !LeaderIsPromoted(c):
 		return "the leader " + c.Leader.Name + " is not running in its role yet"
 	}
-	if why := policy.WhyAnyMemberDown(c); why != "" {
+	if why := planned.WhyAnyMemberDown(c); why != "" {
 		return why
 	}
 	leader, _ := c.Member(c.Leader.Name)
 	for _, m := range c.Members {
 		// Just after a promotion, the key of a standby may still show that it streams from the previous leader.
-		isStreaming := m.ReplicationState == cluster.ReplicationStreaming && !policy.RollingRestartToleratesDisconnected(c, m.Name)
+		isStreaming := m.ReplicationState == cluster.ReplicationStreaming && !planned.RollingRestartToleratesDisconnected(c, m.Name)
 		isOnOldTimeline := m.Timeline != 0 && m.Timeline < leader.Timeline
 		switch {
 		case m.IsInPlannedShutdown():

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -101,7 +101,7 @@ func ChangeLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluste
 func CheckLeaderChange(c cluster.Cluster, kind LeaderChangeKind, f cluster.Failover, now time.Time,
 	poll func([]cluster.Member) []api.PollResult) error {
 	impossible := func(why string) error { return &api.Refusal{Text: string(kind) + " is not possible: " + why} }
-	if why := policy.WhyOperationBlocked(c, policy.OpSwitchover, now); why != "" && kind == Switchover {
+	if why := planned.WhyOperationBlocked(c, planned.OpSwitchover, now); why != "" && kind == Switchover {
 		return impossible(why)
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -109,7 +110,7 @@ func newUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Tim
 func checkUpgradable(c cluster.Cluster, keep string, now time.Time) error {
 	_, keptExists := c.Member(keep)
 	keepsStandby := keptExists && keep != c.Leader.Name
-	switch why := cmp.Or(policy.WhyOperationBlocked(c, policy.OpUpgrade, now), policy.WhyNotUpgradable(c, c.Config.Dynamic)); {
+	switch why := cmp.Or(planned.WhyOperationBlocked(c, planned.OpUpgrade, now), planned.WhyNotUpgradable(c, c.Config.Dynamic)); {
 	case why != "":
 		return errors.New(why)
 	case !hasRunningPrimary(c) || !c.Initialize.Valid():

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -148,7 +148,7 @@ func DescribeUpgrade(c cluster.Cluster) string {
 		return text
 	case u.Committed() && c.Leader.Name == "" && len(old) > 0:
 		return fmt.Sprintf("the upgrade to PostgreSQL %d is committed, so members of the old version (%s) cannot be promoted; %s",
-			u.To, strings.Join(old, ", "), policy.UpgradeOutageRemedy(c))
+			u.To, strings.Join(old, ", "), planned.UpgradeOutageRemedy(c))
 	case u.State == cluster.UpgradeCommitted:
 		parts = []string{fmt.Sprintf("PostgreSQL %d is committed; starting the members and updating extensions and statistics", u.To)}
 		add("still on the old version: %s", cluster.MemberOld)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/sim/simcluster"
 )
@@ -22,7 +23,7 @@ func decided(t *testing.T) (all []rest.DecisionRecord) {
 	play := simcluster.NewScenario(simcluster.Options{Decide: func(v policy.View, c policy.Config) policy.Decision {
 		d := policy.Decide(v, c)
 		if v.Self.Name == "b" && (len(all) == 0 || all[len(all)-1].Reason != string(d.Reason)) {
-			r := rest.DecisionRecord{At: began.Add(v.Now), Reason: string(d.Reason), Detail: d.Detail, View: v}
+			r := rest.DecisionRecord{At: began.Add(v.Now), Reason: string(d.Reason), Detail: d.Detail, View: recording.View(v)}
 			for _, a := range d.Actions {
 				r.Actions = append(r.Actions, a.String())
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -304,7 +305,7 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		if r.stopCause == nil || !isStopping || m.wasFenceDue(m.stopRequestedAt) {
 			r.stopCause = order
 		}
-	case policy.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
+	case planned.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
 		r.stopCause = &events.Event{Reason: events.ReasonRestoring,
 			Detail: "PostgreSQL was stopped for a restore in place to " + m.Cluster.Restore.Target}
 	case policy.Clone:

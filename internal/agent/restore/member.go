@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -22,10 +23,10 @@ import (
 )
 
 // Restorer does the work of a restore in place that needs the repository, the protected settings or the copy. The calls are
-// serialized, except for Request. policy.RestoreJobKind describes the methods that are named after a job.
+// serialized, except for Request. planned.RestoreJobKind describes the methods that are named after a job.
 type Restorer interface {
 	// Request returns the restore that the protected settings authorize. It does not block.
-	Request() policy.RestoreRequest
+	Request() planned.RestoreRequest
 
 	Stage(ctx context.Context, id string, progress func(string)) (backup.Copy, error)
 	Fork(ctx context.Context, id string, used wal.Timeline) error
@@ -59,9 +60,9 @@ type Member struct {
 	stateSeenAt time.Duration
 }
 
-// job is one run of a policy.StartRestoreJob action.
+// job is one run of a planned.StartRestoreJob action.
 type job struct {
-	policy.RestoreJob
+	planned.RestoreJob
 	cancel  context.CancelFunc
 	endedAt time.Duration
 	step    atomic.Pointer[string]
@@ -98,11 +99,11 @@ func (m *Member) Observe() {
 }
 
 // View returns the policy's view of m.
-func (m *Member) View(now time.Duration) policy.Restore {
-	v := policy.Restore{Busy: m.tasks > 0}
+func (m *Member) View(now time.Duration) planned.Restore {
+	v := planned.Restore{Busy: m.tasks > 0}
 	if m.restorer != nil {
 		local := m.server.Replacement
-		v.Request, v.Phase, v.ID = m.restorer.Request(), policy.RestorePhase(local.Phase), local.ID
+		v.Request, v.Phase, v.ID = m.restorer.Request(), planned.RestorePhase(local.Phase), local.ID
 		v.Fork = ancestry.LatestRestore(ancestry.PromotionsIn(local.History))
 	}
 	if r := m.store.Restore; r.Active() {
@@ -145,19 +146,19 @@ func (m *Member) Progress() cluster.MemberRestore {
 // stageTimeout limits the jobs whose duration depends on the amount of data.
 const stageTimeout = 48 * time.Hour
 
-// StartJob runs a job in the background. checkpointLimit is the longest final checkpoint that policy.JobFlush accepts.
-// used is the highest timeline ID in the lease record, which policy.JobFork must exceed. Another member may have created that
+// StartJob runs a job in the background. checkpointLimit is the longest final checkpoint that planned.JobFlush accepts.
+// used is the highest timeline ID in the lease record, which planned.JobFork must exceed. Another member may have created that
 // timeline without archiving it. No other is announced before the commit, because a change of leader abandons the restore.
-func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpointLimit time.Duration, used wal.Timeline) {
+func (m *Member) StartJob(ctx context.Context, a planned.StartRestoreJob, checkpointLimit time.Duration, used wal.Timeline) {
 	timeout := policy.PreparationTimeout
 	switch a.Kind {
-	case policy.JobStage, policy.JobRemove:
+	case planned.JobStage, planned.JobRemove:
 		timeout = stageTimeout
-	case policy.JobFork, policy.JobJoin:
-		timeout = policy.ForkTimeout
+	case planned.JobFork, planned.JobJoin:
+		timeout = planned.ForkTimeout
 	}
 	ctx, cancel := m.host.WithTimeout(ctx, timeout)
-	j := &job{RestoreJob: policy.RestoreJob{Kind: a.Kind, ID: a.ID, Running: true}, cancel: cancel}
+	j := &job{RestoreJob: planned.RestoreJob{Kind: a.Kind, ID: a.ID, Running: true}, cancel: cancel}
 	if last := m.job; last != nil && last.Failed != "" {
 		j.Failures = last.Failures
 	}
@@ -172,24 +173,24 @@ func (m *Member) StartJob(ctx context.Context, a policy.StartRestoreJob, checkpo
 
 func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration, used wal.Timeline) (staged backup.Copy, err error) {
 	kind, id := j.Kind, j.ID
-	if kind == policy.JobFlush {
+	if kind == planned.JobFlush {
 		if err := m.server.CheckpointUntilShort(ctx, checkpointLimit, func(string) {}); err != nil {
 			return staged, err
 		}
 	}
 	err = m.call(func(r Restorer) (err error) {
 		switch kind {
-		case policy.JobStage:
+		case planned.JobStage:
 			staged, err = r.Stage(ctx, id, func(step string) { j.step.Store(&step) })
-		case policy.JobFork:
+		case planned.JobFork:
 			err = r.Fork(ctx, id, used)
-		case policy.JobJoin:
+		case planned.JobJoin:
 			err = r.Join(ctx, id)
-		case policy.JobFlush:
+		case planned.JobFlush:
 			err = r.Flush(ctx)
-		case policy.JobRemove:
+		case planned.JobRemove:
 			err = r.Remove(ctx)
-		case policy.JobWithdraw:
+		case planned.JobWithdraw:
 			err = r.Withdraw(ctx, id)
 		}
 		return err
@@ -216,10 +217,10 @@ func (m *Member) endJob(j *job, staged backup.Copy, err error) {
 		j.Failed = strings.ToValidUTF8(text[:min(len(text), maxDetailLength)], "")
 		j.Failures++
 		m.log.Warn("step of the restore in place failed", "job", string(j.Kind), "error", err)
-		if j.Kind != policy.JobRemove && j.Kind != policy.JobWithdraw {
+		if j.Kind != planned.JobRemove && j.Kind != planned.JobWithdraw {
 			m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberFailed, Detail: j.Failed}
 		}
-	case j.Kind == policy.JobStage:
+	case j.Kind == planned.JobStage:
 		m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberStaged, Position: staged.Position}
 	}
 	m.server.RequestObservation()

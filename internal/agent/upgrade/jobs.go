@@ -8,15 +8,16 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// job is one run of a policy.StartUpgradeJob action.
+// job is one run of a planned.StartUpgradeJob action.
 type job struct {
-	policy.UpgradeJob
+	planned.UpgradeJob
 	cancel  context.CancelFunc
 	endedAt time.Duration
 }
@@ -26,17 +27,17 @@ const jobTimeout = 12 * time.Hour
 
 // StartJob runs a job in the background, after the one that is running has been canceled. checkpointLimit is the longest
 // final checkpoint that JobCheckpoint accepts.
-func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, checkpointLimit time.Duration) {
+func (m *Member) StartJob(ctx context.Context, kind planned.UpgradeJobKind, checkpointLimit time.Duration) {
 	m.CancelJob()
 	u, timeout := m.store.Upgrade, jobTimeout
 	switch kind {
-	case policy.JobPreflight:
+	case planned.JobPreflight:
 		m.preflight = cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberChecking}
-	case policy.JobCheckpoint:
+	case planned.JobCheckpoint:
 		timeout = policy.PreparationTimeout
 	}
 	ctx, cancel := m.host.WithTimeout(ctx, timeout)
-	j := &job{UpgradeJob: policy.UpgradeJob{Kind: kind, ID: u.ID, Running: true}, cancel: cancel}
+	j := &job{UpgradeJob: planned.UpgradeJob{Kind: kind, ID: u.ID, Running: true}, cancel: cancel}
 	if last := m.job; last != nil && last.Kind == kind && last.ID == u.ID && last.Failed != "" {
 		j.Failures = last.Failures
 	}
@@ -47,15 +48,15 @@ func (m *Member) StartJob(ctx context.Context, kind policy.UpgradeJobKind, check
 		var check postgres.UpgradeCheck
 		var err error
 		switch kind {
-		case policy.JobPreflight:
+		case planned.JobPreflight:
 			check, err = m.runPreflight(ctx, u)
-		case policy.JobCheckpoint:
+		case planned.JobCheckpoint:
 			err = m.checkpointBeforeCutover(ctx, u, checkpointLimit)
-		case policy.JobFinish:
+		case planned.JobFinish:
 			check.Warnings, err = m.postgres.RunPostUpgradeMaintenance(ctx)
-		case policy.JobDiscard:
+		case planned.JobDiscard:
 			err = m.postgres.RollBackUpgrade(ctx)
-		case policy.JobCleanup:
+		case planned.JobCleanup:
 			err = m.postgres.RemoveOldVersion(ctx)
 		}
 		m.inbox.Post(func() { m.endJob(j, check, err) })
@@ -77,7 +78,7 @@ func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
 		check.Blockers = append(check.Blockers, j.Failed)
 		m.log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
 	}
-	if j.Kind == policy.JobPreflight && j.ID == m.preflight.ID {
+	if j.Kind == planned.JobPreflight && j.ID == m.preflight.ID {
 		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: truncateMessages(check.Blockers),
 			Warnings: j.Warnings, PredictedOutage: check.Outage, DataChecksums: check.DataChecksums}
 		if len(check.Blockers) > 0 {

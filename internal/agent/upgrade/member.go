@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -89,9 +89,9 @@ func (m *Member) OwnsDataDirectory() bool {
 }
 
 // View returns the policy's view of m.
-func (m *Member) View(now time.Duration) policy.Upgrade {
+func (m *Member) View(now time.Duration) planned.Upgrade {
 	local := m.server.Upgrade
-	v := policy.Upgrade{Phase: policy.UpgradePhase(local.Phase), ID: local.ID, NewSystemID: local.Result.SystemID,
+	v := planned.Upgrade{Phase: planned.UpgradePhase(local.Phase), ID: local.ID, NewSystemID: local.Result.SystemID,
 		Checkpoint: local.Result.Checkpoint, Busy: m.tasks > 0, Checked: m.preflight.ID}
 	if m.store.Upgrade.Present {
 		v.StateFor = now - m.stateSeenAt

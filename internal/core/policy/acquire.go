@@ -12,7 +12,7 @@ import (
 //
 // A node makes no attempt while it has something else to do first, and the reason of its decision then says what:
 //
-//   - A task is running, an upgrade needs the node, the agent is stopping, or the DCS is unreachable (decideByState).
+//   - A task is running, a planned operation is in control, the agent is stopping, or the DCS is unreachable (Decide).
 //   - Its data is foreign, incomplete, replaced, restored or rolled back (decideByState, majorupgrade.go, restore.go and
 //     rollback.go).
 //   - The end of its WAL is not known yet, or a server that was started outside pgregent is running (noleader.go).
@@ -69,6 +69,12 @@ type candidacy struct {
 	ineligibleIntro string
 }
 
+// AcquireUncontested decides an acquisition for which no other member is an alternative, so that there is no election. All
+// other obstacles apply.
+func AcquireUncontested(v View, c Config, a Acquire, detail string) Decision {
+	return decideAcquisition(v, c, candidacy{acquire: a, detail: detail})
+}
+
 // decideAcquisition returns the decision to acquire the lease, or the next step toward removing an obstacle. No other
 // function puts an Acquire into a decision, and none takes it out.
 func decideAcquisition(v View, c Config, k candidacy) Decision {
@@ -80,7 +86,7 @@ func decideAcquisition(v View, c Config, k candidacy) Decision {
 	if hasClaimedBootstrap(v) {
 		reason = ReasonBootstrapping
 	}
-	return Decision{Reason: reason, Detail: k.detail, Actions: []Action{k.acquire}, Wake: leaderlessCycleInterval}
+	return Decision{Reason: reason, Detail: k.detail, Actions: []Action{k.acquire}, Wake: LeaderlessCycleInterval}
 }
 
 // firstAcquireObstacle returns the first obstacle to a candidacy, and a decision that explains it and says what the
@@ -118,7 +124,7 @@ func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// Until the lease is released, expires or is revoked, its holder may accept writes, and there would be two primaries
 	// (rule R4). Lease.CheckAcquire in package lease decides when a lease has ended; one that was renewed in a pause never
 	// expires.
-	if !v.Lease.mayAcquire() {
+	if !v.Lease.MayAcquire() {
 		return ObstacleLeaseHeld, awaitLeaseExpiry(v)
 	}
 	// Without a head start for the target of a switchover, whichever member is fastest would become the leader.
@@ -152,7 +158,7 @@ func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 	// (rule R15).
 	if why := whyNoQuorum(v, c); why.Applies() && mustProveAllCommits(v, c, k.acquire) {
 		d := ineligibleDecision(textIneligible + why.String())
-		d.PollPeers, d.Wake = true, leaderlessCycleInterval/2
+		d.PollPeers, d.Wake = true, LeaderlessCycleInterval/2
 		return ObstacleNoQuorum, d
 	}
 	// In failsafe mode, a holder that cannot reach the DCS keeps accepting writes while enough members consent. Only their
@@ -208,6 +214,6 @@ func (k candidacy) decideIneligible(v View, why Cause) Decision {
 // It may be disqualified only by a promotion that was recorded in the DCS but never happened, and only their responses
 // can show that. Without them, the cluster could stay without a leader.
 func decideAsNonCandidate(v View, d Decision) Decision {
-	d.PollPeers, d.Wake = !peersPolledRecently(v), time.Second
+	d.PollPeers, d.Wake = !PeersPolledRecently(v), time.Second
 	return d
 }

@@ -54,6 +54,6 @@ func TestObstacles(t *testing.T) {
 		change(&v, &c)
 		d := Decide(v, c)
 		require.Equal(t, want, d.Obstacle, d.String())
-		require.Equal(t, want == ObstacleNone, hasAction[Acquire](d), d.String())
+		require.Equal(t, want == ObstacleNone, HasAction[Acquire](d), d.String())
 	}
 }

@@ -47,7 +47,7 @@ func decideUninitialized(v View, c Config) Decision {
 			Wake:   time.Second}
 	case v.Server.Data == DataReady:
 		return adoptExistingData(v, c)
-	case !v.Server.hasNoData():
+	case !v.Server.HasNoData():
 		return unusableDataDecision(describeUnusableData(v), c.Dynamic.LoopWait)
 	case peerWithData(v) != "": // An empty cluster would take the place of the one whose keys were deleted.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
@@ -70,13 +70,13 @@ func decideUninitialized(v View, c Config) Decision {
 	if lacksRemoteSource(v, c) { // The node would otherwise claim and release the initialize key in a loop.
 		return unusableDataDecision(textNoRemoteSource, 5*time.Second)
 	}
-	if wait := timeUntilRetry(v, bootstrapTask(c)); wait > 0 { // The key stays free for other members meanwhile.
+	if wait := TimeUntilRetry(v, bootstrapTask(c)); wait > 0 { // The key stays free for other members meanwhile.
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("bootstrap failed (%s); retrying in %v",
-				v.Retries.lastAttempt(bootstrapTask(c)).Failed, roundForDisplay(wait))}
+				v.Retries.LastAttempt(bootstrapTask(c)).Failed, roundForDisplay(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster is not initialized; trying to claim the initialize key",
-		Actions: []Action{ClaimInitializeKey{}}, Wake: leaderlessCycleInterval}
+		Actions: []Action{ClaimInitializeKey{}}, Wake: LeaderlessCycleInterval}
 }
 
 func describeUnusableData(v View) string {
@@ -111,14 +111,14 @@ func peerWithData(v View) string {
 
 // decideAsBootstrapper decides for the node that has claimed the initialize key.
 func decideAsBootstrapper(v View, c Config) Decision {
-	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: leaderlessCycleInterval}
+	d := Decision{Reason: ReasonBootstrapping, Detail: "bootstrapping the cluster", Wake: LeaderlessCycleInterval}
 	switch v.Server.Data {
 	case DataReady:
 		return decideAcquisition(v, c, candidacy{acquire: Acquire{Bootstrap: true}, detail: "acquiring the lease of the new cluster"})
 	case DataEmpty, DataInterrupted:
-		if timeUntilRetry(v, bootstrapTask(c)) > 0 {
+		if TimeUntilRetry(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("bootstrap failed (%s); releasing the initialize key",
-				v.Retries.lastAttempt(bootstrapTask(c)).Failed)
+				v.Retries.LastAttempt(bootstrapTask(c)).Failed)
 			d.Actions, d.Wake = []Action{DropInitializeKey{}}, 5*time.Second
 			return d
 		}
@@ -129,14 +129,14 @@ func decideAsBootstrapper(v View, c Config) Decision {
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
 			d.Detail = "bootstrapping the standby cluster from a backup"
-			return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
+			return StartTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: cluster.RemotePrimary})
 		case c.Dynamic.StandbyCluster:
 			return decideClone(v, c, cluster.RemotePrimary, "bootstrapping the standby cluster", false)
 		}
 		d.Actions = []Action{Initdb{}}
 		return d
 	}
-	d = unusableDataDecision(describeUnusableData(v), leaderlessCycleInterval)
+	d = unusableDataDecision(describeUnusableData(v), LeaderlessCycleInterval)
 	d.Actions = []Action{DropInitializeKey{}}
 	return d
 }
@@ -172,7 +172,7 @@ func adoptExistingData(v View, c Config) Decision {
 		data = "a restored backup"
 	}
 	return decideAcquisition(v, c, candidacy{
-		acquire:           Acquire{Bootstrap: true, ClearFailover: hasDueFailoverRequest(v)},
+		acquire:           Acquire{Bootstrap: true, ClearFailover: HasDueFailoverRequest(v)},
 		detail:            "the DCS is empty, and this node has " + data + "; initializing the DCS from it",
 		checksEligibility: true,
 		runsElection:      true,

@@ -37,9 +37,9 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 	case !v.Self.CanRewind:
 		return decideClone(v, c, name, d.Detail+"; pg_rewind cannot be used (it requires use_pg_rewind, and data "+
 			"checksums or wal_log_hints)", false)
-	case last.failed(TaskRewind) && (last.Permanent || last.Failures >= 2):
+	case last.HasFailed(TaskRewind) && (last.Permanent || last.Failures >= 2):
 		return decideClone(v, c, name, "pg_rewind failed: "+last.Failed, false)
-	case last.succeeded(TaskRewind) && last.Member == a.Member && last.Ago < time.Minute:
+	case last.HasSucceeded(TaskRewind) && last.Member == a.Member && last.Ago < time.Minute:
 		// The WAL is still diverged after a rewind, so another one would not help either.
 		return decideClone(v, c, name, "pg_rewind found nothing to rewind, but "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
@@ -50,7 +50,7 @@ func rewindOrClone(v View, c Config, d Decision, name string, a Rewind) Decision
 	}
 	a, plan := withRewindEstimates(v, a)
 	d.Detail += plan
-	return startTaskUnlessBackingOff(v, TaskRewind, d, a)
+	return StartTaskUnlessBackingOff(v, TaskRewind, d, a)
 }
 
 // timeSinceLeaderChangeOrTask returns how long this node has known the current leader without finishing a task.
@@ -65,7 +65,7 @@ func timeSinceLeaderChangeOrTask(v View) time.Duration {
 // under another name. Nothing starts before the leader has responded, because the local data may be the last copy
 // (invariant I16).
 func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
-	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: leaderlessCycleInterval}
+	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: LeaderlessCycleInterval}
 	if ok, reason := leaderTimelineUsable(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		if v.Timeline.Member == name && !v.Timeline.Known {
@@ -78,10 +78,10 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	// would not have them.
 	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
 	if !fromLeader && name != cluster.RemotePrimary {
-		source = chooseCloneSource(v, name, isStreaming)
+		source = chooseCloneSource(v, name, IsStreaming)
 		expected = chooseCloneSource(v, name, isExpectedToStream)
 	}
-	if v.LastTask.failed(TaskClone) && v.LastTask.Member != name {
+	if v.LastTask.HasFailed(TaskClone) && v.LastTask.Member != name {
 		source, expected = name, name // Cloning from the clonefrom member has failed.
 	}
 	if source == name && expected != name && timeSinceLeaderChangeOrTask(v) < cloneSourceTimeout {
@@ -97,8 +97,8 @@ func decideClone(v View, c Config, name, why string, fromLeader bool) Decision {
 	// again. The same applies to a backup that has to be replaced before its first start: the method would restore
 	// it again, forever.
 	unusedBackup := v.Server.Data == DataReady && v.Server.Restore.Prepared && v.Server.Restore.Target == ""
-	backupMayBeBad := unusedBackup || v.Server.MissingWAL.Applies() || v.Retries.lastAttempt(TaskStartReplica).Damaged
-	return startTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: fromLeader || backupMayBeBad})
+	backupMayBeBad := unusedBackup || v.Server.MissingWAL.Applies() || v.Retries.LastAttempt(TaskStartReplica).Damaged
+	return StartTaskUnlessBackingOff(v, TaskClone, d, Clone{Member: source, BaseBackup: fromLeader || backupMayBeBad})
 }
 
 // A clonefrom member is cloned only while it streams, because otherwise its WAL may have diverged from the leader's. One
@@ -109,7 +109,8 @@ const (
 	cloneSourcePollInterval = 250 * time.Millisecond // member keys are not watched
 )
 
-func isStreaming(m cluster.Member) bool {
+// IsStreaming reports whether a member publishes that it streams from its upstream.
+func IsStreaming(m cluster.Member) bool {
 	return m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming
 }
 

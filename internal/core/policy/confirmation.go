@@ -56,12 +56,12 @@ func DescribeUnconfirmedMembers(v *View, remembered []string, maxAge time.Durati
 		if name == v.Self.Name {
 			continue
 		}
-		p, _ := peerByName(*v, name)
+		p, _ := PeerByName(*v, name)
 		readsRecord := v.Lease.Present && !p.Patroni
 		switch {
-		case !p.Reachable || p.Age > min(maxAge, maxPeerAge):
+		case !p.Reachable || p.Age > min(maxAge, MaxPeerAge):
 			objections = append(objections, name+" has not responded")
-		case p.HoldsLease, p.runsPrimary():
+		case p.HoldsLease, p.RunsPrimary():
 			objections = append(objections, name+" reports that it is the leader")
 		case readsRecord && p.Record != RecordSame:
 			objections = append(objections, name+" has not read the same lease record")
@@ -99,7 +99,7 @@ func WhyClusterMayAlreadyExist(v *View, roster []string, maxAge time.Duration) s
 // off proves nothing, because the configuration may have changed since.
 func LeaderMayHaveBeenReplaced(v *View) bool {
 	sync := v.Cluster.Sync
-	if v.Lease.NoDeadline || !isSyncLeader(sync, v.Self.Name) {
+	if v.Lease.NoDeadline || !IsSyncLeader(sync, v.Self.Name) {
 		return false
 	}
 	unknown := len(sync.Standbys)
@@ -121,7 +121,7 @@ func HolderHasNoGrants(v *View) bool {
 	if v.Failsafe.GrantedTo != "" || slices.ContainsFunc(v.Peers, func(p Peer) bool { return p.Granting }) {
 		return false
 	}
-	holder, _ := peerByName(*v, v.Lease.Holder)
+	holder, _ := PeerByName(*v, v.Lease.Holder)
 	return !holder.MayBeReplacement
 }
 
@@ -182,7 +182,7 @@ func memberWithRecordAtLeast(v View, least RecordFreshness) string {
 // awaitLeaseRecordConfirmation polls the members until they have confirmed the lease record.
 func awaitLeaseRecordConfirmation(v View, why Cause) Decision {
 	return Decision{Reason: ReasonWaitMembers, Obstacle: ObstacleUnconfirmed, Detail: "no leader: " + why.String(),
-		PollPeers: true, Wake: minWakeInterval(v.Doubt.Remaining, leaderlessCycleInterval)}
+		PollPeers: true, Wake: MinWakeInterval(v.Doubt.Remaining, LeaderlessCycleInterval)}
 }
 
 // mayReleaseUnconfirmedLease reports whether this node may release the lease although the DCS may have forgotten a

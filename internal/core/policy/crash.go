@@ -65,9 +65,9 @@ func decideAfterCrash(v View, c Config) Decision {
 	// therefore belongs to this crash.
 	sentWAL := v.LastTask.Kind == TaskSendWAL
 	positionsFinalFor, awaitsReceiver := crash.Ago, false
-	if v.LastTask.succeeded(TaskSendWAL) {
+	if v.LastTask.HasSucceeded(TaskSendWAL) {
 		positionsFinalFor = min(crash.Ago, v.LastTask.Ago)
-		receiver, isMember := peerByName(v, v.LastTask.Member)
+		receiver, isMember := PeerByName(v, v.LastTask.Member)
 		awaitsReceiver = isMember && receiver.Age > v.LastTask.Ago
 	}
 	collecting := positionsFinalFor < crashReportTimeout || awaitsReceiver
@@ -79,7 +79,7 @@ func decideAfterCrash(v View, c Config) Decision {
 		d.Actions = append(d.Actions, FindWALEnd{TailOnly: true})
 		return d
 	}
-	if peersPolledRecently(v) {
+	if PeersPolledRecently(v) {
 		release, why := planCrashFailover(v, c)
 		transfer, canTransfer := planWALTransfer(v, c)
 		switch {
@@ -91,7 +91,7 @@ func decideAfterCrash(v View, c Config) Decision {
 			d.Detail += fmt.Sprintf("; sending the last %d bytes to %s", transfer.To-transfer.From.LSN, transfer.Member)
 			d.Actions = append(d.Actions, transfer)
 			return d
-		case !collecting && v.LastTask.failed(TaskSendWAL):
+		case !collecting && v.LastTask.HasFailed(TaskSendWAL):
 			return recoverInPlace(v, c, causef("the last WAL could not be sent to %s: %s", v.LastTask.Member, v.LastTask.Failed))
 		case !collecting:
 			return recoverInPlace(v, c, why)
@@ -119,13 +119,13 @@ func whyNoCrashFailover(v View, c Config) Cause {
 		return "this node could not acquire the lease again if no standby took over"
 	case promotablePatroni >= 0:
 		return causef("%s runs Patroni, which may take over regardless of the WAL that it lacks", v.Peers[promotablePatroni].Name)
-	case c.isSynchronous() && !isSyncLeader(v.Cluster.Sync, v.Self.Name):
+	case c.isSynchronous() && !IsSyncLeader(v.Cluster.Sync, v.Self.Name):
 		return "this node has not published its synchronous standbys yet"
 	case c.isSynchronous() && !v.Server.Crash.CommitsWaited:
 		return "the synchronous_commit setting does not wait for standbys"
-	case v.LastTask.failed(TaskFindWALEnd):
+	case v.LastTask.HasFailed(TaskFindWALEnd):
 		return causef("the end of the local WAL is unknown: %s", v.LastTask.Failed)
-	case peersPolledRecently(v): // The lease is not released before the members have responded, so this check is never skipped.
+	case PeersPolledRecently(v): // The lease is not released before the members have responded, so this check is never skipped.
 		return whyConsumerMayMissChanges(v)
 	}
 	return noCause
@@ -256,7 +256,7 @@ func planWALTransfer(v View, c Config) (SendWAL, bool) {
 		return SendWAL{}, false
 	}
 	for _, p := range all {
-		peer, _ := peerByName(v, p.Name)
+		peer, _ := PeerByName(v, p.Name)
 		polledAfterCrash := peer.Age < v.Server.Crash.Ago
 		lacksLittle := p.End.Timeline == end.Timeline && p.End.LSN < end.LSN && end.LSN-p.End.LSN <= wal.MaxTransfer
 		isFastSuccessor := p.Eligible && replayProgressJustifiesFailover(v, c, p.Replayed)

@@ -15,22 +15,23 @@ type Config struct {
 // The HA loop runs immediately when an event occurs. These intervals apply when none does.
 const (
 	maxProbeAge             = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
-	leaderlessCycleInterval = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
+	LeaderlessCycleInterval = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
 	dcsRetryInterval        = 500 * time.Millisecond // between retries during a DCS outage
 )
 
 // Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
 //
-// One rule, which decideByState selects, decides what happens to PostgreSQL and who holds the lease. The duties that
-// apply in every situation are then added to its decision. None of them adds or removes an acquisition, a release, a
-// promotion or a fence.
+// Fencing and a running task come first. Otherwise one rule, which decideByState selects, decides what happens to
+// PostgreSQL and who holds the lease, unless a planned operation takes control. The duties that apply in every situation
+// are then added to the decision. None of them adds or removes an acquisition, a release, a promotion or a fence.
 func Decide(v View, c Config) Decision {
-	d := awaitDataDirInspection(v, decideByState(v, c))
-	d = addRollingRestartActions(v, c, d)
-	// A failover request is refused only after the rules above have found nothing to do for it.
+	d, isUrgent := fenceOrSuperviseTask(v, c)
+	if !isUrgent {
+		d = awaitDataDirInspection(v, decideByState(v, c))
+	}
+	d = applyPlannedOperations(v, c, d, isUrgent)
+	// A request for another leader is refused only after the rules above have found nothing to do for it.
 	d = refuseFailover(v, c, d)
-	d = addOnlineUpgradeSteps(v, c, d)
-	d = addOnlineRestoreSteps(v, c, d)
 	d = refuseStalledSwitchover(v, d)
 	// The steps above can replace the decision, or renew the lease themselves. The renewal is therefore added after them.
 	d = addLeaseRenewal(v, c, d)
@@ -62,38 +63,35 @@ func awaitDataDirInspection(v View, d Decision) Decision {
 	return d
 }
 
-// decideByState applies the first rule that matches the node's situation. Fencing a primary that must not run has the
-// highest priority. Next, a running task is left to finish. Otherwise the decision depends on the state of the cluster.
-func decideByState(v View, c Config) Decision {
+// fenceOrSuperviseTask applies the rules that nothing may displace. Fencing a primary that must not run has the highest
+// priority. Next, a running task is aborted or left to finish. It returns false if neither applies.
+func fenceOrSuperviseTask(v View, c Config) (Decision, bool) {
 	// Every later rule may wait for something, and the lease expires meanwhile.
 	if d, ok := fenceIfLeaseUnsafe(v, c); ok {
-		return d
+		return d, true
 	}
 	// A promotion or a demotion can hang while the lease is still renewed. No other member could take over unless it is aborted.
 	if d, ok := abortStalledPromotion(v, c); ok {
-		return d
+		return d, true
 	}
 	if d, ok := abortDemotionOnFailedDisk(v); ok {
-		return d
+		return d, true
 	}
-	// A task changes the server or its data directory, so the rules below would act on a state that is about to be outdated.
+	// A task changes the server or its data directory, so other rules would act on a state that is about to be outdated.
 	if v.Task.Kind != TaskNone {
-		return decideWhileTaskRuns(v)
+		return decideWhileTaskRuns(v), true
 	}
-	// An upgrade or a restore in place can leave a data directory that the rules below would start, or take for another cluster's.
-	// They precede the shutdown, so that a stopping leader ends its cutover first.
-	if d, ok := decideUpgrade(v, c); ok {
-		return d
-	}
-	if d, ok := decideRestoreInPlace(v, c); ok {
-		return d
-	}
+	return Decision{}, false
+}
+
+// decideByState applies the first rule that matches the node's situation. No task is running.
+func decideByState(v View, c Config) Decision {
 	// The agent must be able to exit during a DCS outage.
 	if v.Stopping {
 		return decideShutdown(v, c)
 	}
 	// The rules below rely on the keys in the DCS being current.
-	if !v.Store.isReachable() {
+	if !v.Store.IsReachable() {
 		return decideDuringDCSOutage(v, c)
 	}
 	// No rule below, not even an operator's request, may start or replace the data of another cluster.
@@ -124,18 +122,18 @@ func decideByState(v View, c Config) Decision {
 	case v.Server.Stopping && v.Server.Process == ProcessRunning:
 		// No task supervises this shutdown, and PostgreSQL waits indefinitely for a process that hangs.
 		d := Decision{Reason: ReasonBusy, Detail: "completing a shutdown of PostgreSQL that is already in progress"}
-		return startTaskUnlessBackingOff(v, TaskStop, d, FinishShutdown{})
+		return StartTaskUnlessBackingOff(v, TaskStop, d, FinishShutdown{})
 	case c.Dynamic.Pause:
 		// The rules for each role below start, stop and promote PostgreSQL, which belongs to the operator now.
 		return decideWhilePaused(v, c)
 	case v.Lease.Open:
 		return repairFailingSessions(v, c, decideAsLeader(v, c))
-	case v.hasOtherLeader() && !v.Lease.mayAcquire():
+	case v.HasOtherLeader() && !v.Lease.MayAcquire():
 		// A leader key counts only while its lease lasts. The key of a dead leader remains until its DCS session expires,
 		// which would delay the failover, so the acquisition removes it (rule R5).
 		d := repairFailingSessions(v, c, decideAsFollower(v, c))
 		if in := v.Lease.AcquirableIn; in > 0 {
-			d.Wake = minWakeInterval(d.Wake, in)
+			d.Wake = MinWakeInterval(d.Wake, in)
 		}
 		return d
 	case v.Failsafe.GrantedTo != "":
@@ -223,13 +221,14 @@ func fenceIfLeaseUnsafe(v View, c Config) (Decision, bool) {
 // running task is going to terminate them.
 func hasOrphanBackendsToKill(v View) bool {
 	restartsReplica := v.Task.Kind == TaskRestart && v.Task.Member != ""
-	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || v.Task.Kind == TaskInstallCopy || restartsReplica
-	return v.Server.Process == ProcessOrphans && !v.Lease.Open && !taskTerminatesThem
+	taskTerminatesThem := v.Task.Kind == TaskDemote || v.Task.Kind == TaskStop || restartsReplica
+	hasOrphans := v.Server.Process == ProcessOrphans && !v.Lease.Open
+	return hasOrphans && !taskTerminatesThem && !v.plannedStatus().TaskStopsServer
 }
 
 // decideWhileTaskRuns decides while a task is running. The task continues unless there is a reason to cancel it.
 func decideWhileTaskRuns(v View) Decision {
-	d := Decision{Reason: ReasonBusy, Detail: "task in progress: " + taskName(v.Task), awaitsTask: true}
+	d := Decision{Reason: ReasonBusy, Detail: "task in progress: " + taskName(v.Task), AwaitsTask: true}
 	d = refuseRestartWhileBusy(v, d)
 	if why := whyCancelTask(v); why.Applies() {
 		d.Actions = append(d.Actions, CancelTask{Why: why.String()})
@@ -241,7 +240,7 @@ func decideWhileTaskRuns(v View) Decision {
 	}
 	// During a slow stop, the old upstream may return with different WAL, and the replica would stream it.
 	isStoppingReplica := v.Task.Kind == TaskStop && v.Server.isResponsiveReplica()
-	if isStoppingReplica && v.hasOtherLeader() && !v.Store.Failed {
+	if isStoppingReplica && v.HasOtherLeader() && !v.Store.Failed {
 		d = detachFromUpstream(v, d, v.Cluster.Leader.Name)
 	}
 	return d
@@ -276,7 +275,7 @@ func whyCancelTask(v View) Cause {
 // then wait forever for WAL that only the new leader has.
 func startsWithOldUpstream(v View) bool {
 	name := v.Cluster.Leader.Name
-	return v.hasOtherLeader() && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)
+	return v.HasOtherLeader() && v.Task.Member != name && v.Task.Member != chooseUpstream(v, name)
 }
 
 func taskName(t Task) string {
@@ -286,7 +285,8 @@ func taskName(t Task) string {
 	return fmt.Sprintf("%s (%s)", t.Kind, t.Member)
 }
 
-func minWakeInterval(a, b time.Duration) time.Duration {
+// MinWakeInterval returns the shorter of two values of Decision.Wake, in which 0 stands for the default.
+func MinWakeInterval(a, b time.Duration) time.Duration {
 	if a <= 0 {
 		return b
 	}
@@ -344,11 +344,11 @@ func releaseUnusedLeaseOrLeaderKey(v View, c Config) (Decision, bool) {
 		if r.Target != "" {
 			detail = fmt.Sprintf("releasing the lease to %s after shutting down PostgreSQL", r.Target)
 		}
-		return Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: leaderlessCycleInterval}, true
+		return Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: LeaderlessCycleInterval}, true
 	case v.Lease.Orphan:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "deleting a leftover leader key, because this node does not hold the lease",
-			Actions: []Action{DropOrphanLeaderKey{}}, Wake: leaderlessCycleInterval}, true
+			Actions: []Action{DropOrphanLeaderKey{}}, Wake: LeaderlessCycleInterval}, true
 	}
 	return Decision{}, false
 }
@@ -356,7 +356,7 @@ func releaseUnusedLeaseOrLeaderKey(v View, c Config) (Decision, bool) {
 // demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
 // leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
 func demotionFailed(v View) bool {
-	justFailed := v.LastTask.failed(TaskDemote) && v.LastTask.Ago < demotionValidity
+	justFailed := v.LastTask.HasFailed(TaskDemote) && v.LastTask.Ago < demotionValidity
 	hasPrimaryData := v.Server.Data == DataReady && v.Server.WasPrimary
 	canLead := !v.Stopping && !v.Self.shouldNotLead()
 	return justFailed && hasPrimaryData && canLead
@@ -372,7 +372,7 @@ const demotionValidity = 30 * time.Second
 func reacquireAfterFailedDemotion(v View, c Config) Decision {
 	why := "the demotion failed: " + v.LastTask.Failed
 	k := candidacy{detail: why + "; acquiring the lease again to restart PostgreSQL on this node"}
-	if v.Cluster.Failover.Err == nil && hasDueFailoverRequest(v) {
+	if v.Cluster.Failover.Err == nil && HasDueFailoverRequest(v) {
 		k.acquire = Acquire{ClearFailover: true, Why: why}
 	}
 	return decideAcquisition(v, c, k)

@@ -41,10 +41,10 @@ type Decision struct {
 	Finding  DataFinding
 	Obstacle Obstacle
 
-	awaitsTask    bool // the running task is left to finish
-	awaitsVotes   bool // the node requests failsafe votes, or has requested them in vain
-	isUpgradeStep bool // a major upgrade is in control of the data directory
-	isRestoreStep bool // a restore in place is
+	AwaitsTask  bool // the running task is left to finish
+	awaitsVotes bool // the node requests failsafe votes, or has requested them in vain
+	// PlannedStep names the planned operation that has made the decision and is in control of the data directory, if any.
+	PlannedStep string
 }
 
 // ServiceRole is the role that a node fulfills, if no rule has to change that role first.
@@ -71,8 +71,11 @@ func (s ServiceRole) IsSteady() bool {
 	return s == ServicePrimary || s == ServiceStandbyLeader || s == ServiceReplica
 }
 
-func (s ServiceRole) isPrimary() bool { return s == ServicePrimary || s == ServicePrimaryUnsettled }
-func (s ServiceRole) isLeader() bool  { return s.isPrimary() || s == ServiceStandbyLeader }
+// IsPrimary reports whether the node is the leader and runs the primary.
+func (s ServiceRole) IsPrimary() bool { return s == ServicePrimary || s == ServicePrimaryUnsettled }
+
+// IsLeader is like IsPrimary, but includes the leader of a standby cluster.
+func (s ServiceRole) IsLeader() bool { return s.IsPrimary() || s == ServiceStandbyLeader }
 
 // DataFinding is what a rule has found to be wrong with the node's data.
 type DataFinding int
@@ -94,19 +97,16 @@ func unusableDataDecision(detail string, wake time.Duration) Decision {
 	return Decision{Reason: ReasonDataProblem, Finding: FindingUnusable, Detail: detail, Wake: wake}
 }
 
-// hasAction reports whether d contains an action of type A.
-func hasAction[A Action](d Decision) bool {
+// HasAction reports whether d contains an action of type A.
+func HasAction[A Action](d Decision) bool {
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
 		_, is := a.(A)
 		return is
 	})
 }
 
-// Action is one step of a Decision. Only this package implements it.
-type Action interface {
-	fmt.Stringer
-	action()
-}
+// Action is one step of a Decision. This package and the planned operations define the actions, and the agent runs them.
+type Action interface{ fmt.Stringer }
 
 // DCS actions. The HA loop performs each of them synchronously, in one transaction.
 type (
@@ -280,36 +280,6 @@ type Refuse struct {
 	Why      string
 }
 
-func (Acquire) action()               {}
-func (Renew) action()                 {}
-func (Release) action()               {}
-func (DropOrphanLeaderKey) action()   {}
-func (ClaimInitializeKey) action()    {}
-func (DropInitializeKey) action()     {}
-func (WriteSystemID) action()         {}
-func (ClearFailover) action()         {}
-func (RequestSiteSwitchover) action() {}
-func (Follow) action()                {}
-func (CancelTask) action()            {}
-func (Prepare) action()               {}
-func (EndPreparation) action()        {}
-func (Initdb) action()                {}
-func (Clone) action()                 {}
-func (FindWALEnd) action()            {}
-func (SendWAL) action()               {}
-func (Rewind) action()                {}
-func (StartPrimary) action()          {}
-func (StartReplica) action()          {}
-func (Promote) action()               {}
-func (Demote) action()                {}
-func (Fence) action()                 {}
-func (FinishShutdown) action()        {}
-func (Stop) action()                  {}
-func (Disconnect) action()            {}
-func (Restart) action()               {}
-func (Refuse) action()                {}
-func (StartWhilePaused) action()      {}
-
 func (a Acquire) String() string {
 	s := "acquire lease"
 	if a.Bootstrap {
@@ -393,4 +363,19 @@ func (a Restart) String() string {
 		return "restart as primary"
 	}
 	return "restart as replica " + upstreamPhrase(a.Member)
+}
+
+// RequestRolling is the request that a step of a rolling restart makes. Refusing it stops the rolling restart.
+const RequestRolling Request = "rolling restart"
+
+// String returns the reason and the detail, if any, followed by one line per action.
+func (d Decision) String() string {
+	text := string(d.Reason)
+	if d.Detail != "" {
+		text += ": " + d.Detail
+	}
+	for _, a := range d.Actions {
+		text += "\n  " + a.String()
+	}
+	return text
 }

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -19,24 +18,4 @@ const MaxReplayLag = time.Second
 // standby: the operator may rely on it to recover data that was deleted on the primary.
 func IsReplayDelayedOrPaused(m cluster.Member) bool {
 	return m.ReplayPaused || m.ApplyDelay > MaxReplayLag
-}
-
-// RollingRestartToleratesDisconnected reports whether a rolling restart continues while the named member does not
-// stream: it delays its replay, and neither commits nor a failover rely on it.
-func RollingRestartToleratesDisconnected(c cluster.Cluster, name string) bool {
-	m, _ := c.Member(name)
-	mayAcknowledge := c.Config.SynchronousMode != "" && MayBeSyncStandby(c, m)
-	return m.ApplyDelay > 0 && m.Tags.NoFailover() && !mayAcknowledge
-}
-
-// whyReplayDelayExceedsTimeout returns which standby r would wait for in vain, with a remedy, or "".
-func whyReplayDelayExceedsTimeout(c cluster.Cluster, r cluster.RollingRestart) string {
-	for _, m := range c.Members {
-		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !RollingRestartToleratesDisconnected(c, m.Name)
-		if awaited && m.ApplyDelay > 0 && m.ApplyDelay >= r.Timeout() {
-			return fmt.Sprintf("%s has a recovery_min_apply_delay of %v, so it cannot catch up within the timeout of %v; "+
-				"give it the tags nofailover and nosync, or raise --timeout", m.Name, m.ApplyDelay, r.Timeout())
-		}
-	}
-	return ""
 }

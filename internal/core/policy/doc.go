@@ -23,5 +23,6 @@
 //   - Which members may be promoted, and why others may not: [EvaluateCandidates].
 //   - How the lease is renewed regardless of the decision: keeplease.go.
 //   - Whether a member's WAL belongs to the cluster's history: lineage.go.
+//   - How an upgrade, a restore in place or a rolling restart takes part: [PlannedOperations].
 //   - When failed tasks are retried: retry.go.
 package policy

@@ -34,5 +34,5 @@ func abortDemotionOnFailedDisk(v View) (Decision, bool) {
 	}
 	why := fmt.Sprintf("%s, and PostgreSQL has not shut down within %v", textDiskFailed, failedDiskDemotionTimeout)
 	return Decision{Reason: ReasonIneligibleLeader, Detail: why, Actions: []Action{Fence{Why: why}},
-		Wake: leaderlessCycleInterval}, true
+		Wake: LeaderlessCycleInterval}, true
 }

@@ -152,7 +152,7 @@ func followFailsafeLeader(v View, c Config) (Decision, bool) {
 	}
 	d.Detail = fmt.Sprintf("%s is the leader in failsafe mode (this node's grant expires in %v); %s",
 		leader, roundForDisplay(f.GrantRemaining), d.Detail)
-	d.Wake = minWakeInterval(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
+	d.Wake = MinWakeInterval(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
 	return d, true
 }
 

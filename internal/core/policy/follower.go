@@ -70,7 +70,7 @@ func keepStreaming(v View, c Config, name string) Decision {
 		// value from pg_control.
 		d := restartOrRefuse(v, c, Restart{}, "restarting PostgreSQL because replay is paused: "+s.ParameterTooLow.String())
 		d.Reason = ReasonParameters
-		if wait := timeUntilRetry(v, TaskRestart); wait > 0 {
+		if wait := TimeUntilRetry(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
 		}
 		return d
@@ -153,13 +153,13 @@ func stopDivergedReplica(divergence string, wake time.Duration) Decision {
 // supplyLeaderTimelineHistory lets a replica that does not stream follow a failover. It has no WAL receiver to fetch
 // the leader's history file, and must not take one from the archive, where any server can put it.
 func supplyLeaderTimelineHistory(v View, d Decision, leader string) Decision {
-	if m, isMember := v.Cluster.Member(leader); isMember && m.Timeline <= localTimeline(v) {
+	if m, isMember := v.Cluster.Member(leader); isMember && m.Timeline <= LocalTimeline(v) {
 		return d
 	}
 	if ok, _ := leaderTimelineUsable(v, leader); !ok {
 		return requestLeaderTimeline(v, d, leader, "")
 	}
-	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > localTimeline(v) {
+	if rel, _ := compareWithLeader(v); rel == ancestry.RelationBehind && v.Timeline.HistoryFile.Timeline > LocalTimeline(v) {
 		return followOrRestart(v, d, "")
 	}
 	return d
@@ -184,7 +184,7 @@ func mayHaveOnlyPartialRecordAfterFork(s Server, fork wal.Position) bool {
 func pendingWALComparisonDecision(v View, name, want string) Decision {
 	switch {
 	case !v.Server.Upstream.Is(want):
-		return Decision{Reason: ReasonRepointing, Wake: leaderlessCycleInterval,
+		return Decision{Reason: ReasonRepointing, Wake: LeaderlessCycleInterval,
 			Detail: fmt.Sprintf("switching to the leader %s (current upstream: %s)", name, v.Server.Upstream.describe())}
 	case v.Server.Streaming:
 		return Decision{Reason: ReasonFollower, Service: ServiceReplica, Wake: time.Second,
@@ -225,7 +225,7 @@ func recloneForMissingWAL(v View, c Config, name string) Decision {
 		return awaitLeaderHistory(v, d, name)
 	}
 	d.Detail += "; stopping PostgreSQL to reinitialize this replica"
-	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{})
+	return StartTaskUnlessBackingOff(v, TaskStop, d, Stop{})
 }
 
 // promotionGracePeriod is how long a new leader is given to finish its promotion before it is probed.
@@ -389,7 +389,7 @@ func leaderTimelineUsable(v View, name string) (ok bool, why string) {
 	// member may have been rewound or promoted since.
 	predatesEpoch := v.Lease.isHeldBy(name) && l.Age > v.Lease.EpochAge
 	// A restore in place replaces the leader's WAL within an epoch.
-	isBeforeRestore := l.Known && v.Lease.isHeldBy(name) && predatesRestore(v, l.Branch.Promotions)
+	isBeforeRestore := l.Known && v.Lease.isHeldBy(name) && PredatesRestore(v, l.Branch.Promotions)
 	switch {
 	case l.Member != name || l.Age > maxProbeAge || predatesEpoch || isBeforeRestore:
 		return false, "requesting the timeline history of " + name
@@ -416,17 +416,17 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 		return stayStoppedWithIncompleteData(v)
 	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("preparing to rejoin as a replica of %s", name),
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 	if v.Server.Branch.End.LSN == 0 {
 		d.Detail += "; finding the end of the local WAL"
-		if e := v.Retries.lastAttempt(TaskFindWALEnd); e.Failures >= 3 {
+		if e := v.Retries.LastAttempt(TaskFindWALEnd); e.Failures >= 3 {
 			return decideClone(v, c, name, "cannot find the end of the local WAL: "+e.Failed, false)
 		}
 		// Reading all WAL of a crashed primary takes long, so only the last segments are read. If earlier WAL is
 		// damaged, the position is too high. That is harmless here, because the crash recovery before a rewind reads
 		// all of the WAL.
 		find := FindWALEnd{TailOnly: v.Server.WasPrimary && !v.Server.CleanStop}
-		return startTaskUnlessBackingOff(v, TaskFindWALEnd, requestLeaderTimeline(v, d, name, ""), find)
+		return StartTaskUnlessBackingOff(v, TaskFindWALEnd, requestLeaderTimeline(v, d, name, ""), find)
 	}
 	if ok, why := leaderTimelineUsable(v, name); !ok {
 		return requestLeaderTimeline(v, d, name, why)
@@ -441,11 +441,11 @@ func rejoinAsReplica(v View, c Config, name string) Decision {
 			return decideClone(v, c, name, v.Server.MissingWAL.String(), false)
 		}
 		if v.Retries.needsClone(v.Now) { // A clone would not fix other causes, such as a full disk or a missing binary.
-			return decideClone(v, c, name, v.Retries.lastAttempt(TaskStartReplica).Failed, false)
+			return decideClone(v, c, name, v.Retries.LastAttempt(TaskStartReplica).Failed, false)
 		}
 		start := StartReplica{Member: chooseUpstream(v, name), History: v.Timeline.HistoryFile}
 		d.Detail = fmt.Sprintf("starting PostgreSQL as a replica %s, at %v", upstreamPhrase(start.Member), v.Server.Branch.End)
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, start)
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, start)
 	case ancestry.RelationDiverged:
 		d.Reason, d.Finding = ReasonDiverged, FindingDiverged
 		d.Detail = describeDivergence(v, name, rel, fork)

@@ -20,8 +20,8 @@ func stopIfDataIncomplete(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonDataIncomplete, Detail: describeIncompleteData(v) + "; stopping PostgreSQL",
-		Wake: leaderlessCycleInterval}
-	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
+		Wake: LeaderlessCycleInterval}
+	return StartTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }
 
 // stayStoppedWithIncompleteData returns a decision without actions that tells the operator what the data directory
@@ -35,7 +35,7 @@ func stayStoppedWithIncompleteData(v View) Decision {
 // lease if another member can be promoted.
 func decideLeaderWithIncompleteData(v View, c Config) Decision {
 	d := stayStoppedWithIncompleteData(v)
-	if !peersPolledRecently(v) {
+	if !PeersPolledRecently(v) {
 		d.PollPeers = true
 		return d
 	}

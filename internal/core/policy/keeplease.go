@@ -16,7 +16,7 @@ import (
 // could not be renewed. Grants are safe whether or not the DCS is reachable: a candidate needs the votes of the same
 // members, and a member does not vote while its grant lasts (rules R12, R13).
 func addLeaseRenewal(v View, c Config, d Decision) Decision {
-	if !v.Lease.isHeldByThisNode() || shouldSkipRenewal(v, c, d) {
+	if !v.Lease.IsHeldByThisNode() || shouldSkipRenewal(v, c, d) {
 		return d
 	}
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
@@ -26,20 +26,20 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		// The DCS may have forgotten that the standbys have replaced this node, and a renewal would then reinstate it. The
 		// standbys are asked first.
 		d.PollPeers = true
-		d.Wake = minWakeInterval(d.Wake, leaderlessCycleInterval)
+		d.Wake = MinWakeInterval(d.Wake, LeaderlessCycleInterval)
 		if v.Doubt.Remaining == 0 {
 			return d // Grants would only keep a primary running whose commits hang.
 		}
 	case !v.Store.Known: // A restarted agent has the record from its guard, but does not know the other keys.
-	case RenewalOverdue(v) && hasAction[Demote](d):
+	case RenewalOverdue(v) && HasAction[Demote](d):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
 		// A DCS that rejects reads may still accept writes. Renewing without a read is safe, because the transaction
 		// fails if the lease record or the leader key has changed (rule R1).
 		d.Actions = append([]Action{Renew{}}, d.Actions...)
-		d.Wake = minWakeInterval(d.Wake, every)
+		d.Wake = MinWakeInterval(d.Wake, every)
 	default:
-		d.Wake = minWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
+		d.Wake = MinWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
 	if unreachable || RenewalOverdue(v) {
 		// The synchronous standbys may have replaced this node before its lease has expired (rule R15). Its commits
@@ -65,7 +65,7 @@ func shouldSkipRenewal(v View, c Config, d Decision) bool {
 	}
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
 		switch a.(type) {
-		case Release, Fence, Renew, CommitUpgrade, CommitRestore:
+		case Release, Fence, Renew, RenewingAction:
 			return true
 		}
 		return false
@@ -119,7 +119,7 @@ func lineageUnpublished(v View) bool {
 	receivesRemoteWAL := streamsFromRemote || v.Cluster.Config.Remote.Host == "" // Without a host, it uses the archive.
 	current := ancestry.MetadataForStandbyLeader(meta, v.Server.Branch, receivesRemoteWAL)
 	awaitsFirstPromotion := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
-	isStandbyLeader := !v.Server.mayAcceptWrites() && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
+	isStandbyLeader := !v.Server.MayAcceptWrites() && (v.Cluster.Config.StandbyCluster || awaitsFirstPromotion)
 	isRecorded := meta.StandbyLeader && ancestry.SameLineage(meta, current)
 	return isStandbyLeader && !isRecorded
 }
@@ -130,7 +130,7 @@ func lineageUnpublished(v View) bool {
 func primaryStartUnpublished(v View) bool {
 	last := v.LastTask
 	acceptsWrites := v.Server.Responsive && v.Server.Role == RolePrimary
-	hasStarted := last.succeeded(TaskPromote) || last.succeeded(TaskStartPrimary) || last.succeeded(TaskRestart)
+	hasStarted := last.HasSucceeded(TaskPromote) || last.HasSucceeded(TaskStartPrimary) || last.HasSucceeded(TaskRestart)
 	return acceptsWrites && hasStarted && last.Ago < v.Lease.SinceRenewal
 }
 
@@ -160,7 +160,7 @@ func addFailsafeGrantRequest(v View, c Config, d Decision) Decision {
 		pause = min(pause, grantRetryInterval)
 	}
 	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
-	d.Wake = minWakeInterval(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
+	d.Wake = MinWakeInterval(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
 	why := fmt.Sprintf("the DCS is reachable, but the lease has not been renewed for %v", roundForDisplay(v.Lease.SinceRenewal))
 	if !v.Store.Known {
 		why = "the DCS has been unreachable since the agent started"

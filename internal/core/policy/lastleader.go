@@ -44,7 +44,7 @@ func releaseAction(v View) Release {
 	switch {
 	case IsRolledBack(v):
 		return Release{Unable: true}
-	case last.succeeded(TaskDemote) && last.Ago < demotionValidity:
+	case last.HasSucceeded(TaskDemote) && last.Ago < demotionValidity:
 		return Release{Target: last.Member, End: b.End}
 	case v.Server.Incomplete.Applies(), v.Self.StepDown.Applies(), hasDiverged:
 		return Release{Unable: true}
@@ -61,7 +61,7 @@ func resumableLastLeader(v View, c Config) string {
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
 		return ""
 	}
-	if p, _ := peerByName(v, m.Name); p.RolledBack {
+	if p, _ := PeerByName(v, m.Name); p.RolledBack {
 		return ""
 	}
 	elapsed := v.timeSinceRelease()
@@ -97,7 +97,7 @@ func mayResumeAsLeader(v View) bool {
 // awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
 func awaitLastLeader(v View, last string) Decision {
 	n := v.Lease.Metadata
-	d := Decision{Reason: ReasonWaitTarget, Wake: leaderlessCycleInterval, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonWaitTarget, Wake: LeaderlessCycleInterval, Detail: fmt.Sprintf(
 		"waiting for a member that has all WAL of the previous leader, %s (it ends at %v, the local WAL at %v); if "+
 			"%s cannot resume, stop its agent or run pgregent failover",
 		last, n.End, v.Server.Branch.End, last)}
@@ -113,7 +113,7 @@ func whySwitchoverFailed(v View) string {
 		return ""
 	}
 	n := v.Lease.Metadata
-	if p, ok := peerByName(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
+	if p, ok := PeerByName(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
 		return fmt.Sprintf("%s received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader, and "+
 			"no data is lost", n.Target, p.End, v.Self.Name, n.End, v.Self.Name)
 	}

@@ -15,11 +15,11 @@ import (
 func decideAsLeader(v View, c Config) Decision {
 	if v.Lease.Verdict != OwnershipHeld {
 		return Decision{Reason: ReasonLeaseUnclear, Detail: "waiting to read the lease record after acquiring the lease",
-			Wake: leaderlessCycleInterval}
+			Wake: LeaderlessCycleInterval}
 	}
 	s := v.Server
 	// Without data there is nothing to start or to wait for, whatever the processes are doing.
-	if s.hasNoData() || s.Data == DataInvalid {
+	if s.HasNoData() || s.Data == DataInvalid {
 		return stepDownWithoutData(v)
 	}
 	switch {
@@ -30,7 +30,7 @@ func decideAsLeader(v View, c Config) Decision {
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding",
-			Wake: leaderlessCycleInterval}
+			Wake: LeaderlessCycleInterval}
 	case s.Incomplete.Applies() && s.Process == ProcessNone:
 		// The next two cases would start the server, which would replay WAL without the missing files.
 		return decideLeaderWithIncompleteData(v, c)
@@ -56,7 +56,7 @@ func decideAsLeader(v View, c Config) Decision {
 // decideHealthyPrimary decides for a healthy primary. Operator requests come before routine work.
 func decideHealthyPrimary(v View, c Config) Decision {
 	if d, ok := handleSwitchover(v, c); ok {
-		if d.Service.isPrimary() { // The switchover is not due yet, and must not hold up a scheduled restart.
+		if d.Service.IsPrimary() { // The switchover is not due yet, and must not hold up a scheduled restart.
 			d = handleScheduledRestart(v, c, d)
 		}
 		return d
@@ -80,7 +80,7 @@ func decideHealthyPrimary(v View, c Config) Decision {
 // none.
 func decideIneligibleLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not be the leader: " + v.Self.Ineligible.String(),
-		PollPeers: !peersPolledRecently(v), Wake: c.Dynamic.LoopWait}
+		PollPeers: !PeersPolledRecently(v), Wake: c.Dynamic.LoopWait}
 	if !v.Self.Ineligible.Applies() {
 		d.Detail = "this node should step down as leader: " + v.Self.StepDown.String()
 	}
@@ -89,7 +89,7 @@ func decideIneligibleLeader(v View, c Config) Decision {
 	}
 	if best := bestCandidate(EvaluateCandidates(v, c)); mayHandOver(v, best) {
 		d.Detail += "; switching over to " + best.Name
-		return startTaskUnlessBackingOff(v, TaskDemote, d, handOverAction(v, best))
+		return StartTaskUnlessBackingOff(v, TaskDemote, d, handOverAction(v, best))
 	}
 	d.Detail += "; it remains the leader because no other member can take over"
 	return d
@@ -99,7 +99,7 @@ func decideIneligibleLeader(v View, c Config) Decision {
 // because its standbys, which still have the data, would then be replaced with copies of an empty database.
 func stepDownWithoutData(v View) Decision {
 	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 	if v.Server.Process == ProcessNone {
 		d.Actions = []Action{Release{}}
 	} else {
@@ -134,8 +134,8 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	if why := whyPromotionDiverges(v, p, announced); why.Applies() && !v.Server.Restore.Present {
 		// The other members may show that the promotion from which this node seems to have diverged never happened.
-		if leaseRecordHasLineage(v) && !peersPolledRecently(v) {
-			d.PollPeers, d.Wake = true, leaderlessCycleInterval
+		if leaseRecordHasLineage(v) && !PeersPolledRecently(v) {
+			d.PollPeers, d.Wake = true, LeaderlessCycleInterval
 			return d
 		}
 		d.Detail = "releasing the lease because this node cannot be promoted: " + why.String()
@@ -143,7 +143,7 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	if leaseExpiresSoon(v) { // The server would be fenced during its promotion, and leave a timeline that nobody continues.
 		d.Detail = "waiting for a lease renewal before promoting, because the lease expires too soon"
-		d.Wake = leaderlessCycleInterval
+		d.Wake = LeaderlessCycleInterval
 		return d
 	}
 	if d, more := awaitRemoteWAL(v, d); more {
@@ -151,17 +151,17 @@ func decidePromotion(v View, c Config) Decision {
 	}
 	if !announced && v.Server.mayReceiveWAL() { // See mayReceiveForeignWAL.
 		d.Detail = "stopping the WAL receiver before promoting"
-		return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
+		return StartTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
 	}
 	// The promotion is written to the lease record before it happens. Otherwise a primary that failed right after it would
 	// leave a timeline whose ID its successor uses again.
 	if !announced {
 		d.Detail = fmt.Sprintf("%s after recording the promotion in the DCS", d.Detail)
-		d.Actions, d.Wake = []Action{Renew{Announce: p}}, leaderlessCycleInterval
+		d.Actions, d.Wake = []Action{Renew{Announce: p}}, LeaderlessCycleInterval
 		return d
 	}
-	d = startTaskUnlessBackingOff(v, TaskPromote, d, Promote{Promotion: p})
-	if v.LastTask.failed(TaskPromote) && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
+	d = StartTaskUnlessBackingOff(v, TaskPromote, d, Promote{Promotion: p})
+	if v.LastTask.HasFailed(TaskPromote) && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
 		d.Detail = fmt.Sprintf("promotion failed %d times (%s); stopping PostgreSQL and releasing the lease",
 			v.LastTask.Failures, v.LastTask.Failed)
 		d.Actions = []Action{Fence{Why: d.Detail, StepDown: causef("its promotion failed: %s", v.LastTask.Failed)}}
@@ -278,7 +278,7 @@ func decideUnresponsiveLeader(v View, c Config) Decision {
 		if v.Self.StepDown.Applies() {
 			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL is not responding, and "+v.Self.StepDown.String()
 		}
-		if !peersPolledRecently(v) {
+		if !PeersPolledRecently(v) {
 			d.PollPeers = true
 			return d
 		}
@@ -317,7 +317,7 @@ func decideLeaderDown(v View, c Config) Decision {
 		if broken.Applies() {
 			d.Reason, d.Detail = ReasonStartFailed, broken.String()
 		}
-		if !peersPolledRecently(v) {
+		if !PeersPolledRecently(v) {
 			d.PollPeers, d.Wake = true, time.Second
 			return d
 		}
@@ -328,7 +328,7 @@ func decideLeaderDown(v View, c Config) Decision {
 		}
 		// A stopped member may take over early only if it has all of the local WAL, so the end of that WAL must be known.
 		endUnknown := v.Server.Data == DataReady && v.Server.Branch.End.LSN == 0
-		if broken.Applies() && endUnknown && timeUntilRetry(v, TaskFindWALEnd) == 0 {
+		if broken.Applies() && endUnknown && TimeUntilRetry(v, TaskFindWALEnd) == 0 {
 			d.Detail += "; finding the end of the local WAL"
 			d.Actions = []Action{FindWALEnd{}}
 			return d
@@ -343,15 +343,15 @@ func decideLeaderDown(v View, c Config) Decision {
 // as a replica to be promoted.
 func startLeaderPostgres(v View, c Config) Decision {
 	d := Decision{Reason: ReasonRestarting}
-	if v.Retries.lastAttempt(TaskStartPrimary).isPersistentFailure() {
+	if v.Retries.LastAttempt(TaskStartPrimary).isPersistentFailure() {
 		d.Reason = ReasonStartFailed
 	}
 	if mayContinueTimeline(v) {
-		d.Detail = fmt.Sprintf("PostgreSQL is down; starting it as primary on timeline %d", localTimeline(v))
-		return startTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
+		d.Detail = fmt.Sprintf("PostgreSQL is down; starting it as primary on timeline %d", LocalTimeline(v))
+		return StartTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
 	}
 	d.Detail = "this node is the leader, but PostgreSQL is down; starting it as a replica to promote it"
-	return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
+	return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 }
 
 // replacementLeader returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A

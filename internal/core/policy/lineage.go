@@ -167,7 +167,7 @@ func metadataWithoutAbortedPromotions(v View) cluster.LeaseMetadata {
 // lease, the promotion can no longer happen.
 func neverPromoted(v View, announced cluster.Promotion) bool {
 	announcer := announced.Member()
-	announcerMayStillPromote := !v.Lease.mayAcquire() && !v.Lease.Open
+	announcerMayStillPromote := !v.Lease.MayAcquire() && !v.Lease.Open
 	if announcer == "" || announcerMayStillPromote || otherMemberHasPromotion(v, announced) {
 		return false
 	}
@@ -178,12 +178,12 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 	isReplica := v.Server.Role == RoleReplica && v.Server.StartedAs != RolePrimary
 	isStopped := v.Server.Process == ProcessNone
 	if announcer != v.Self.Name {
-		p, ok := peerByName(v, announcer)
-		if !ok || !p.respondedRecently() {
+		p, ok := PeerByName(v, announcer)
+		if !ok || !p.RespondedRecently() {
 			return false
 		}
 		end = p.End
-		isPrimary = p.runsPrimary()
+		isPrimary = p.RunsPrimary()
 		hasNoData = peerHasNoData(v, p)
 		branch = ancestry.Branch{History: p.History, Promotions: p.Promotions}
 		isReplica = p.runsReplica()
@@ -309,7 +309,8 @@ func promotionID(all []cluster.Promotion, tl wal.Timeline) string {
 	return ""
 }
 
-func localTimeline(v View) wal.Timeline { return v.Server.Branch.History.Tip }
+// LocalTimeline returns the timeline of the local WAL, or 0 if it is unknown.
+func LocalTimeline(v View) wal.Timeline { return v.Server.Branch.History.Tip }
 
 // mayContinueTimeline reports whether the stopped data directory certainly belongs to the cluster's last primary, so
 // that it may keep writing on its timeline: it was a primary, and its timeline is the latest that the cluster knows and
@@ -320,7 +321,7 @@ func mayContinueTimeline(v View) bool {
 		return false
 	}
 	overwritten := flushedWAL(v).Overwritten.Timeline
-	existsInTwoVersions := overwritten != 0 && overwritten == localTimeline(v)
+	existsInTwoVersions := overwritten != 0 && overwritten == LocalTimeline(v)
 	if v.Server.Rollback.Unconfirmed || existsInTwoVersions {
 		return false
 	}
@@ -330,11 +331,26 @@ func mayContinueTimeline(v View) bool {
 		return false
 	}
 	last, known := v.Lease.Metadata.Promotion, latestRecordedTimeline(v)
-	if known != 0 && localTimeline(v) != known {
+	if known != 0 && LocalTimeline(v) != known {
 		return false
 	}
-	if last.ID != "" && last.Timeline == localTimeline(v) {
-		return promotionID(v.Server.Branch.Promotions, localTimeline(v)) == last.ID
+	if last.ID != "" && last.Timeline == LocalTimeline(v) {
+		return promotionID(v.Server.Branch.Promotions, LocalTimeline(v)) == last.ID
 	}
 	return true
+}
+
+// LatestRestore returns the promotion of the latest restore in place in the cluster's lineage, or the zero value.
+func LatestRestore(v View) cluster.Promotion {
+	meta := v.Lease.Metadata
+	if !meta.Promotion.IsRestore() && !slices.ContainsFunc(meta.Promotions, cluster.Promotion.IsRestore) {
+		return cluster.Promotion{}
+	}
+	return ancestry.LatestRestore(ancestry.Lineage(meta))
+}
+
+// PredatesRestore reports whether WAL with the given promotions lacks the cluster's latest restore in place.
+func PredatesRestore(v View, promotions []cluster.Promotion) bool {
+	restore := LatestRestore(v)
+	return restore.ID != "" && !ancestry.HasPromotion(promotions, restore.ID)
 }

@@ -51,7 +51,7 @@ func decideAfterManualUpgrade(v View, c Config) (Decision, bool) {
 		}
 		return Decision{}, false
 	case v.Lease.Open:
-		return Decision{Reason: ReasonReleasing, Actions: []Action{Release{Unable: true}}, Wake: leaderlessCycleInterval,
+		return Decision{Reason: ReasonReleasing, Actions: []Action{Release{Unable: true}}, Wake: LeaderlessCycleInterval,
 			Detail: "releasing the lease, which belongs to the database system before the upgrade"}, s.Process == ProcessNone
 	case c.Dynamic.Pause && !started && !failoverNamesThisNode(v):
 		return Decision{Reason: ReasonPaused,

@@ -24,17 +24,17 @@ func needsFailoverRequest(v View, c Config, name string) bool {
 	valid := r.Leader == "" || isLeader || hasHandedOver(v, r.Leader, name)
 	leaderChooses := r.Candidate == "" && isLeader
 	named := r.Candidate == name || leaderChooses
-	requested := hasDueFailoverRequest(v) && valid && named
+	requested := HasDueFailoverRequest(v) && valid && named
 	return c.Dynamic.ManualFailover && name != lastLeader(v) && !requested
 }
 
 // hasHandedOver reports whether the leader of a switchover request has stopped gracefully, so that the candidate can take
 // over without loss. Only the candidate itself checks its WAL.
 func hasHandedOver(v View, leader, candidate string) bool {
-	if p, ok := peerByName(v, leader); ok && p.Patroni {
+	if p, ok := PeerByName(v, leader); ok && p.Patroni {
 		// Patroni does not write the lease record, so only its response shows that it has not failed. The leader race
 		// polls it before it acquires the lease, and waits while it still runs a primary.
-		return p.Reachable || !peersPolledRecently(v)
+		return p.Reachable || !PeersPolledRecently(v)
 	}
 	released := !v.Lease.Held && v.Lease.Holder == leader && v.Lease.Metadata.End.LSN != 0
 	return released && (candidate != v.Self.Name || missingWALBytes(v) == 0)
@@ -59,7 +59,7 @@ func lastLeader(v View) string {
 // a leader, the leader refuses instead (see handleSwitchover). d is the decision without a refusal, and is replaced only
 // if it has no actions.
 func refuseFailover(v View, c Config, d Decision) Decision {
-	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
+	leaderless := v.Cluster.Leader.Name == "" || v.Lease.MayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping
 	isOwnRequest := failoverNamesThisNode(v) && leaderless && !v.Store.Failed
 	if !isOwnRequest || !idle {

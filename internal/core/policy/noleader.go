@@ -15,14 +15,14 @@ func decideWithoutLeader(v View, c Config) Decision {
 		return d
 	}
 	s := v.Server
-	if s.hasNoData() && v.Self.CanCloneWithoutLeader && v.Cluster.Initialize.Valid() {
+	if s.HasNoData() && v.Self.CanCloneWithoutLeader && v.Cluster.Initialize.Valid() {
 		// This cannot replace newer data: a restored backup becomes the leader unasked only if no other member has any.
-		return startTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: leaderlessCycleInterval,
+		return StartTaskUnlessBackingOff(v, TaskClone, Decision{Reason: ReasonCloning, Wake: LeaderlessCycleInterval,
 			Detail: "no leader, and this node has no data; restoring from a backup"}, Clone{})
 	}
 	awaitsFirstPromotion := !c.Dynamic.StandbyCluster && v.Lease.Metadata.StandbyLeader
 	hasRemoteSource := c.Dynamic.Remote.Host != "" || awaitsFirstPromotion
-	if s.hasNoData() && hasRemoteSource && peerWithData(v) == "" {
+	if s.HasNoData() && hasRemoteSource && peerWithData(v) == "" {
 		// Every member may have lost its data to an interrupted rewind. The copy replaces nothing, and is elected by the usual
 		// rules, so it does not displace a member that returns with more WAL.
 		return decideClone(v, c, cluster.RemotePrimary, "no leader, and no member of the standby cluster has data", false)
@@ -51,7 +51,7 @@ func decideWithoutLeader(v View, c Config) Decision {
 // prepareForLeaderRace establishes the preconditions of the leader race: no server runs outside the guard, and the end
 // of the local WAL is known.
 func prepareForLeaderRace(v View, c Config) (Decision, bool) {
-	d := Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval}
+	d := Decision{Reason: ReasonNoLeader, Wake: LeaderlessCycleInterval}
 	// A position that was read from the last WAL segments only is too high if earlier WAL is damaged, and could win an
 	// election wrongly. It is accepted only from a leader that has just released the lease after a crash. Being the last
 	// holder does not suffice, because a Patroni member may have been the leader since without writing the lease record.
@@ -69,18 +69,18 @@ func prepareForLeaderRace(v View, c Config) (Decision, bool) {
 		return startBackupRecovery(v, d), true
 	case isStopped && endUnknown:
 		d.Detail = "no leader; finding the end of the local WAL"
-		return startTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
+		return StartTaskUnlessBackingOff(v, TaskFindWALEnd, d, FindWALEnd{}), true
 	case isStopped && walEndsBeyondKnownHistory(v) && whyDiverged(v).Applies():
 		// The WAL may only seem to have diverged. Without the full history, this node would stay ineligible.
 		d.Detail = "no leader; starting PostgreSQL read-only to read the history of its latest timeline"
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	case isStopped && extendsLineage:
 		// Only a running standby announces its lineage with the acquisition. Afterwards, its last timeline would look foreign.
 		d.Detail = "no leader, and the lease record lacks this node's latest timeline; starting PostgreSQL read-only"
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	case isStopped && isLineageLost(v):
 		d.Detail = "no leader, and no member can continue the latest timeline; starting PostgreSQL read-only so that a failover can be forced"
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
 }
@@ -96,12 +96,12 @@ func walEndsBeyondKnownHistory(v View) bool {
 // the expiry would add to the outage.
 func awaitLeaseExpiry(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "no leader, and the lease is not available yet: " +
-		v.Lease.AcquireDetail, Wake: leaderlessCycleInterval}
+		v.Lease.AcquireDetail, Wake: LeaderlessCycleInterval}
 	if in := v.Lease.AcquirableIn; in > 0 {
 		d.Wake = in
 		if ahead := in - time.Second; ahead > 0 {
 			d.Wake = ahead
-		} else if !peersPolledRecently(v) {
+		} else if !PeersPolledRecently(v) {
 			d.PollPeers = true
 		}
 	}
@@ -125,14 +125,14 @@ func deferToReleaseTargetOrWAL(v View, c Config) (Decision, bool) {
 		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
 		// again once it has had time to determine its position.
 		hasAllWAL := n.End.LSN != 0 && n.End.LSN <= v.Server.Branch.End.LSN
-		if p, ok := peerByName(v, n.Target); ok && hasAllWAL && v.Lease.VersionAge > maxPeerAge {
-			if !p.Polled || p.Age > maxPeerAge/2 {
-				d.PollPeers, d.Wake = true, leaderlessCycleInterval
+		if p, ok := PeerByName(v, n.Target); ok && hasAllWAL && v.Lease.VersionAge > MaxPeerAge {
+			if !p.Polled || p.Age > MaxPeerAge/2 {
+				d.PollPeers, d.Wake = true, LeaderlessCycleInterval
 			} else if !p.Reachable || p.End.LSN < n.End.LSN {
 				return Decision{}, false
 			}
 		} else {
-			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, leaderlessCycleInterval))
+			d.Wake = min(d.Wake, max(MaxPeerAge-v.Lease.VersionAge, LeaderlessCycleInterval))
 		}
 		d.Detail = fmt.Sprintf("waiting for the designated candidate %s to acquire the lease (%v left)", n.Target,
 			roundForDisplay(left))
@@ -140,7 +140,7 @@ func deferToReleaseTargetOrWAL(v View, c Config) (Decision, bool) {
 	case n.End.LSN > v.Server.Branch.End.LSN:
 		d.Detail = fmt.Sprintf("waiting for a member that has all of the previous leader's WAL (it ends at %v, the "+
 			"local WAL at %v; %v left)", n.End, v.Server.Branch.End, roundForDisplay(left))
-		d.Wake = min(d.Wake, leaderlessCycleInterval)
+		d.Wake = min(d.Wake, LeaderlessCycleInterval)
 		return d, true
 	}
 	return Decision{}, false
@@ -158,7 +158,7 @@ func electionCandidacy(v View, isForced bool) candidacy {
 // waitUnlessElectionWon runs the election on recent responses from the peers, and returns false once this node has won.
 // A request that names a member breaks ties. If isForced is set, this node wins regardless of WAL positions.
 func waitUnlessElectionWon(v View, c Config, isForced bool) (Decision, bool) {
-	if !peersPolledRecently(v) {
+	if !PeersPolledRecently(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "no leader; polling the other members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
 			d = requestVotes(v) // The missing votes are what the operator has to know.
@@ -173,8 +173,8 @@ func waitUnlessElectionWon(v View, c Config, isForced bool) (Decision, bool) {
 	}
 	lost := func(to Candidate, why string) (Decision, bool) {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > leaderlessCycleInterval,
-			Wake: leaderlessCycleInterval}, true
+		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > LeaderlessCycleInterval,
+			Wake: LeaderlessCycleInterval}, true
 	}
 	requested := candidateByName(all, r.Candidate)
 	isImmediate := r.Err == nil && r.ScheduledAt.IsZero()
@@ -190,7 +190,7 @@ func waitUnlessElectionWon(v View, c Config, isForced bool) (Decision, bool) {
 		// may get no votes. Waiting for such a member without limit would leave the cluster without a leader.
 		mayNeverAct := p.Patroni || mayLackVotes(v, p.Name)
 		switch {
-		case p.Patroni && p.Reachable && p.runsPrimary():
+		case p.Patroni && p.Reachable && p.RunsPrimary():
 			// Nothing fences a Patroni primary that has not yet noticed the loss of its leader key, so a promotion now
 			// would create a second primary.
 			return lost(p, fmt.Sprintf("not promoting because %s (a Patroni member) is still running as primary", p.Name))
@@ -257,7 +257,7 @@ func countReachablePeers(v View) int {
 // chosen.
 func successorCandidacy(v View, why string) candidacy {
 	var a Acquire
-	if r := v.Cluster.Failover; r.Present && r.Err == nil && hasDueFailoverRequest(v) {
+	if r := v.Cluster.Failover; r.Present && r.Err == nil && HasDueFailoverRequest(v) {
 		a.ClearFailover, a.Why = true, whySwitchoverFailed(v)
 	}
 	if _, present := v.Cluster.Member(v.Lease.Holder); missingWALBytes(v) > 0 && !present {

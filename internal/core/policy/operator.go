@@ -13,7 +13,7 @@ const (
 	textInProgress             = " already in progress"
 	textReinitWithoutLeader    = "Cluster has no leader, can not reinitialize"
 	textReinitOnLeader         = "I am the leader, can not reinitialize"
-	textRestartFailed          = "restart failed"
+	TextRestartFailed          = "restart failed"
 	maxRestartDelayLoops       = 1.5 // a scheduled restart is skipped if it is more than this many loop_wait late
 )
 
@@ -33,7 +33,7 @@ func handleOperatorRequest(v View, c Config) (Decision, bool) {
 
 func refuseRequest(r Request, why, detail string) Decision {
 	return Decision{Reason: ReasonRequestRefused, Detail: detail, Actions: []Action{Refuse{Request: r, Why: why}},
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 }
 
 // refuseRestartWhileBusy refuses a restart request while a task is running, and names the task. A forced
@@ -63,7 +63,7 @@ func handleRestartRequest(v View, c Config) (Decision, bool) {
 	case unmet.Applies():
 		return refuseRequest(RequestRestart, textRestartConditionsUnmet, "restart refused: "+unmet.String()), true
 	}
-	return restartWhenPrepared(v, c, Restart{}, "a restart was requested")
+	return RestartWhenPrepared(v, c, Restart{}, "a restart was requested")
 }
 
 // restartOrRefuse starts a restart of PostgreSQL, or refuses it.
@@ -89,16 +89,16 @@ func restartOrRefuse(v View, c Config, a Restart, why string) Decision {
 		return refuseRestart(request, why, "PostgreSQL was started outside pgregent")
 	case s.Process != ProcessRunning:
 		return refuseRestart(request, why, "PostgreSQL is not running")
-	case !s.mayAcceptWrites() && v.Lease.Open && !c.Dynamic.StandbyCluster:
+	case !s.MayAcceptWrites() && v.Lease.Open && !c.Dynamic.StandbyCluster:
 		return refuseRequest(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted")
-	case !s.mayAcceptWrites():
+	case !s.MayAcceptWrites():
 		if s.Streaming && !s.Reconnected && s.Upstream != UnknownUpstream {
 			a.Member = string(s.Upstream)
 		}
-	case !v.Lease.isHeldByThisNode() || s.Role == RoleReplica:
+	case !v.Lease.IsHeldByThisNode() || s.Role == RoleReplica:
 		return refuseRestart(request, why, "PostgreSQL is running as primary without the lease and could not be started again")
 	case leaseExpiresSoon(v) && !c.Dynamic.Pause:
-		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", leaderlessCycleInterval
+		d.Detail, d.Wake = why+"; waiting for a lease renewal first, because the lease expires too soon", LeaderlessCycleInterval
 		return d
 	default:
 		a.Primary = true
@@ -109,7 +109,7 @@ func restartOrRefuse(v View, c Config, a Restart, why string) Decision {
 
 // refuseRestart refuses a restart that was due for the reason why, and that the obstacle prevents.
 func refuseRestart(r Request, why, obstacle string) Decision {
-	return refuseRequest(r, textRestartFailed+": "+obstacle, why+", but "+obstacle)
+	return refuseRequest(r, TextRestartFailed+": "+obstacle, why+", but "+obstacle)
 }
 
 // startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
@@ -119,13 +119,13 @@ func startWhilePaused(v View, why string) Decision {
 	if v.Server.Incomplete.Applies() {
 		return refuseRestart(RequestRestart, why, describeIncompleteData(v))
 	}
-	canFollow := v.Server.Data == DataReady && v.hasOtherLeader() && !v.Lease.Open
+	canFollow := v.Server.Data == DataReady && v.HasOtherLeader() && !v.Lease.Open
 	if !canFollow && !mayInitializeWhilePaused(v) {
 		return refuseRestart(RequestRestart, why, "PostgreSQL is not running, and there is no leader for it to follow")
 	}
 	return Decision{Reason: ReasonRestartRequested,
 		Detail: "the cluster is paused; " + why + "; starting PostgreSQL", Actions: []Action{StartWhilePaused{}},
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 }
 
 // unmetRestartCondition returns the condition of a restart request that is not satisfied, if any.
@@ -169,14 +169,14 @@ func handleScheduledRestart(v View, c Config, d Decision) Decision {
 	case r.AlreadyRestarted:
 		return forget("PostgreSQL has been restarted since the restart was scheduled")
 	case r.In > 0:
-		d.Wake = minWakeInterval(d.Wake, r.In)
+		d.Wake = MinWakeInterval(d.Wake, r.In)
 		return d
 	case !begun && late > time.Duration(maxRestartDelayLoops*float64(c.Dynamic.LoopWait)):
 		return forget(fmt.Sprintf("it is %v overdue", late.Round(time.Second)))
 	case unmet.Applies():
 		return forget(textRestartConditionsUnmet + ": " + unmet.String())
 	}
-	if now, ok := restartWhenPrepared(v, c, Restart{Scheduled: true}, "a scheduled restart is due"); ok {
+	if now, ok := RestartWhenPrepared(v, c, Restart{Scheduled: true}, "a scheduled restart is due"); ok {
 		return now
 	}
 	return d
@@ -192,22 +192,22 @@ func handleReinitRequest(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Lease.Open || name == v.Self.Name:
 		return refuseRequest(RequestReinit, textReinitOnLeader, why+", but this node is the leader"), true
-	case name == "" || v.Lease.mayAcquire():
+	case name == "" || v.Lease.MayAcquire():
 		return refuseRequest(RequestReinit, textReinitWithoutLeader, why+", but the cluster has no leader"), true
 	case primary:
 		return refuseRequest(RequestReinit, "PostgreSQL is running as primary, can not reinitialize",
 			why+", but PostgreSQL is running as primary"), true
 	case v.Server.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ", but the guard process is not responding",
-			Wake: leaderlessCycleInterval}, true
+			Wake: LeaderlessCycleInterval}, true
 	case v.Server.Process == ProcessNone:
 		return decideClone(v, c, name, why, v.Reinit.FromLeader), true
 	}
-	d := Decision{Reason: ReasonReinit, Detail: why, Wake: leaderlessCycleInterval}
+	d := Decision{Reason: ReasonReinit, Detail: why, Wake: LeaderlessCycleInterval}
 	if ok, reason := leaderTimelineUsable(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+reason
 		return d, true
 	}
 	d.Detail += "; stopping PostgreSQL first"
-	return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
+	return StartTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 }

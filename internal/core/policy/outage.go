@@ -19,7 +19,7 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
 		if mayRecoverOnGrants(v, c) {
 			d.Reason, d.Detail = ReasonRestarting, "PostgreSQL has crashed during a DCS outage; starting it as primary"
-			return startTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
+			return StartTaskUnlessBackingOff(v, TaskStartPrimary, d, StartPrimary{})
 		}
 		return d
 	}
@@ -28,7 +28,7 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 	startable := v.Server.isStoppedWithData() && !v.Server.Incomplete.Applies()
 	if startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
 		d.Detail += "; starting PostgreSQL read-only, without an upstream"
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
 	// The upstream may return with a remote cluster's WAL under the same timeline ID, and without slots it cannot keep this replica
 	// out (invariant I10). In failsafe mode, the leader's commits may depend on the reconnection.
@@ -38,12 +38,12 @@ func decideDuringDCSOutage(v View, c Config) Decision {
 	}
 	// Other members may still reach the DCS. Their failover would be blocked if it needs this synchronous standby to
 	// disconnect from the old leader too.
-	holderMayBeGone := v.Lease.mayAcquire() && v.Failsafe.GrantedTo == ""
+	holderMayBeGone := v.Lease.MayAcquire() && v.Failsafe.GrantedTo == ""
 	if holderMayBeGone && SyncStandbysMustDisconnect(v, c) && !c.Dynamic.Pause {
 		if leave, ok := disconnectFromExpiredLeader(v, c); ok {
 			return leave
 		}
-		d.PollPeers = !peersPolledRecently(v)
+		d.PollPeers = !PeersPolledRecently(v)
 	}
 	return d
 }
@@ -58,8 +58,8 @@ func mayRecoverOnGrants(v View, c Config) bool {
 		v.Server.Rollback.Unconfirmed = false
 	}
 	_, isForeign := refuseForeignData(v, c)
-	hasGrants := v.Lease.isHeldByThisNode() && v.Failsafe.Extended && !leaseExpiresSoon(v)
-	isManaged := !c.Dynamic.Pause && !v.Cluster.Upgrade.Active() && !v.Cluster.Restore.Active()
+	hasGrants := v.Lease.IsHeldByThisNode() && v.Failsafe.Extended && !leaseExpiresSoon(v)
+	isManaged := !c.Dynamic.Pause && !v.plannedStatus().MayStopPrimary
 	isDamaged := isForeign || v.Server.Incomplete.Applies() || IsRolledBack(v)
 	canStart := v.Server.isStoppedWithData() && !isDamaged && mayContinueTimeline(v)
 	return hasCrashed(v) && hasGrants && isManaged && canStart

@@ -58,15 +58,15 @@ func successors(v View, c Config) []Candidate {
 func passWALToSuccessor(v View, c Config, isOptional bool) (Decision, bool) {
 	inElection := v.Lease.isReleased() || v.Server.Disconnected
 	all := slices.DeleteFunc(successors(v, c), func(p Candidate) bool { return isOptional && p.Degraded.Applies() })
-	p, _ := peerByName(v, bestCandidate(all).Name)
+	p, _ := PeerByName(v, bestCandidate(all).Name)
 	from, end, last := missingWALStart(v, c, p), v.Server.Branch.End, v.LastTask
-	if !inElection || from == 0 || !peersPolledRecently(v) {
+	if !inElection || from == 0 || !PeersPolledRecently(v) {
 		return Decision{}, false
 	}
 	d := Decision{Reason: ReasonNotBest, PollPeers: true, Wake: minRevokeInterval}
 	hasTried := last.Kind == TaskSendWAL && last.Ago < v.Lease.VersionAge
 	switch {
-	case last.succeeded(TaskSendWAL) && last.Ago < passedWALTimeout:
+	case last.HasSucceeded(TaskSendWAL) && last.Ago < passedWALTimeout:
 		d.Detail = "waiting for " + last.Member + " to report the WAL that it was sent"
 		return d, true
 	case isOptional && (hasTried || end.LSN-from > wal.MaxTransfer):
@@ -77,5 +77,5 @@ func passWALToSuccessor(v View, c Config, isOptional bool) (Decision, bool) {
 	}
 	d.Detail = "sending " + p.Name + " the WAL that it needs to be promoted instead"
 	send := SendWAL{Member: p.Name, From: wal.Position{Timeline: end.Timeline, LSN: from}, To: end.LSN}
-	return startTaskUnlessBackingOff(v, TaskSendWAL, d, send), true
+	return StartTaskUnlessBackingOff(v, TaskSendWAL, d, send), true
 }

@@ -10,13 +10,13 @@ import (
 // primary again. PostgreSQL is neither started nor stopped,
 // except to complete an operator's request. The guard has no deadline meanwhile.
 func decideWhilePaused(v View, c Config) Decision {
-	otherLeader, noLeader := v.hasOtherLeader(), v.Cluster.Leader.Name == ""
+	otherLeader, noLeader := v.HasOtherLeader(), v.Cluster.Leader.Name == ""
 	demoted := v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone
 	rejoining := v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind
 	switch {
-	case v.Lease.isHeldByThisNode() && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
+	case v.Lease.IsHeldByThisNode() && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
 		return withoutRepairActions(decideAsStandbyLeader(v, c))
-	case v.Lease.isHeldByThisNode():
+	case v.Lease.IsHeldByThisNode():
 		return decidePausedLeader(v, c)
 	case v.Server.awaitsRequestedStart() && otherLeader:
 		d := decideAsFollower(v, c)
@@ -31,7 +31,7 @@ func decideWhilePaused(v View, c Config) Decision {
 		d := decideWithoutLeader(v, c)
 		d.Detail = "completing a switchover while the cluster is paused; " + d.Detail
 		return d
-	case failoverNamesThisNode(v) && noLeader && v.Lease.mayAcquire():
+	case failoverNamesThisNode(v) && noLeader && v.Lease.MayAcquire():
 		acceptsLoss := failoverOverridesChecks(v, c)
 		k := successorCandidacy(v, "this node is the requested candidate in a paused cluster")
 		k.awaitsLastLeader = !acceptsLoss
@@ -84,7 +84,7 @@ func decidePausedLeader(v View, c Config) Decision {
 		}
 	case s.isRunningReplica() && wasStandbyLeader:
 		d.Detail += " and will be promoted when the cluster is resumed, because standby_cluster was removed"
-	case s.isRunningReplica() && !v.LastTask.succeeded(TaskPromote):
+	case s.isRunningReplica() && !v.LastTask.HasSucceeded(TaskPromote):
 		return decidePromotion(v, c)
 	case s.Process == ProcessForeign && s.Role == RoleReplica:
 		return release("PostgreSQL was started as a replica outside pgregent")

@@ -14,9 +14,9 @@ import (
 const (
 	// PreparationTimeout is how long a preparation may take. After that, its request is refused.
 	PreparationTimeout = 5 * time.Minute
-	// preparationValidity is how long a completed preparation counts. Clients keep dirtying buffers, so the shutdown
+	// PreparationValidity is how long a completed preparation counts. Clients keep dirtying buffers, so the shutdown
 	// checkpoint would be long again after that.
-	preparationValidity = 10 * time.Second
+	PreparationValidity = 10 * time.Second
 	// preparationCycleInterval is the time between HA cycles, which publish the progress.
 	preparationCycleInterval = time.Second
 )
@@ -47,7 +47,7 @@ func (p Preparation) String() string {
 // one.
 func preparationFor(v View, r Request) (Preparation, bool) {
 	p := v.Preparation
-	expired := p.Done && p.Failed == "" && p.Ago > preparationValidity
+	expired := p.Done && p.Failed == "" && p.Ago > PreparationValidity
 	forEarlierRequest := r == RequestSwitchover && p.For > v.RequestedFor
 	if p.Request != r || expired || forEarlierRequest {
 		return Preparation{}, false
@@ -65,8 +65,8 @@ func preparedRequestStillPending(v View, c Config) bool {
 		suspended := c.Dynamic.Pause && !r.ScheduledAt.IsZero()
 		return v.Lease.Open && r.Requested() && !suspended
 	}
-	scheduledIsDue := v.Scheduled != nil && v.Scheduled.In <= 0 && !c.Dynamic.Pause
-	return v.Restart != nil || isOwnTurnToRestart(v, c) || scheduledIsDue
+	isDue := v.Scheduled != nil && v.Scheduled.In <= 0 || v.plannedStatus().RequestsRestart
+	return v.Restart != nil || isDue && !c.Dynamic.Pause
 }
 
 // supervisePreparation adds the progress of a preparation to any decision, and ends a preparation that is no longer
@@ -74,7 +74,7 @@ func preparedRequestStillPending(v View, c Config) bool {
 func supervisePreparation(v View, c Config, d Decision) Decision {
 	p := v.Preparation
 	switch {
-	case p.Request == "" || hasAction[Prepare](d):
+	case p.Request == "" || HasAction[Prepare](d):
 	case !preparedRequestStillPending(v, c):
 		d.Actions = append(d.Actions, EndPreparation{})
 	case p.Running():
@@ -102,27 +102,27 @@ func handOverWhenPrepared(v View, to Candidate) Decision {
 	return d
 }
 
-// restartWhenPrepared prepares a requested restart, and then carries it out or refuses it. It returns false while the
+// RestartWhenPrepared prepares a requested restart, and then carries it out or refuses it. It returns false while the
 // preparation runs. A server that does not respond is restarted at once, because that may be the remedy.
-func restartWhenPrepared(v View, c Config, a Restart, why string) (Decision, bool) {
+func RestartWhenPrepared(v View, c Config, a Restart, why string) (Decision, bool) {
 	refuse := func(text string) (Decision, bool) {
 		return refuseRequest(a.request(), text, why+", but it was refused: "+text), true
 	}
 	p, begun := preparationFor(v, RequestRestart)
-	switch blocked := WhyOperationBlocked(v.Cluster, OpMemberRestart, time.Time{}); {
+	switch blocked := v.plannedStatus().RestartRefusal; {
 	case blocked != "" && !a.Rolling:
-		return refuse(textRestartFailed + ": " + blocked)
+		return refuse(TextRestartFailed + ": " + blocked)
 	case v.Preparation.Request == RequestSwitchover && preparedRequestStillPending(v, c):
 		return refuse(string(RequestSwitchover) + textInProgress)
 	case p.Failed != "":
-		return refuse(textRestartFailed + ": " + p.Failed)
+		return refuse(TextRestartFailed + ": " + p.Failed)
 	case begun && p.Member != "" && p.Member != v.Cluster.Leader.Name: // This member may be needed for a failover.
-		return refuse(textRestartFailed + ": the leader changed during its preparation; nothing was stopped")
+		return refuse(TextRestartFailed + ": the leader changed during its preparation; nothing was stopped")
 	case p.Running():
 		return Decision{}, false
 	}
 	d := restartOrRefuse(v, c, a, why)
-	if !begun && v.Server.Responsive && hasAction[Restart](d) {
+	if !begun && v.Server.Responsive && HasAction[Restart](d) {
 		d.Actions = []Action{Prepare{Request: RequestRestart, Member: v.Cluster.Leader.Name}}
 		d.Wake = preparationCycleInterval
 	}

@@ -259,7 +259,7 @@ func isExemptFromDefaultMaxLag(v View, c Config, name string, end wal.Position) 
 	}
 	sync, flushed := v.Cluster.Sync, flushedWAL(v)
 	recorded, isRecorded := flushed.Members[name]
-	commitsWaited := c.isSynchronous() && flushed.CommitsWait && isSyncLeader(sync, flushed.Primary)
+	commitsWaited := c.isSynchronous() && flushed.CommitsWait && IsSyncLeader(sync, flushed.Primary)
 	hasAcknowledgedWAL := sync.IsVoter(name) && isRecorded && !endsBefore(end, recorded)
 	// The announcement of a promotion resets CommitsWait. If that promotion stalls, the next candidate would lose its exemption,
 	// although no commit has been acknowledged since. It keeps the exemption if it has all WAL that the stalled candidate had.
@@ -332,7 +332,7 @@ func defersToHealthierMember(v View, c Config) bool {
 	if !v.Lease.Present || !healthyMembersStillHaveTime(v, c) {
 		return false
 	}
-	return !peersPolledRecently(v) || len(successors(v, c)) > 0
+	return !PeersPolledRecently(v) || len(successors(v, c)) > 0
 }
 
 // healthyMembersStillHaveTime reports whether other members still have time to acquire the lease before an unhealthy

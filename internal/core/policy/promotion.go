@@ -39,12 +39,12 @@ func abortStalledPromotion(v View, c Config) (Decision, bool) {
 	successor, replaceable := replacementLeader(v, c, true)
 	// A member whose server is down may be the previous candidate. If it got its turn as quickly, members whose promotions are
 	// merely slow would keep interrupting each other.
-	p, _ := peerByName(v, successor)
+	p, _ := PeerByName(v, successor)
 	isTooEarly := !p.Running && v.Task.StalledFor < max(c.Dynamic.TTL, 2*promotionTimeout)
 	switch {
 	case v.Stopping || overdue:
 		d.Detail += "; stopping PostgreSQL"
-	case !peersPolledRecently(v):
+	case !PeersPolledRecently(v):
 		d.PollPeers = true
 		return d, true
 	case replaceable && isTooEarly:

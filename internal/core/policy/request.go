@@ -7,8 +7,8 @@ func failoverScheduleReached(v View) bool {
 	return v.Cluster.Failover.ScheduledAt.IsZero() || v.ScheduledIn <= 0
 }
 
-// hasDueFailoverRequest reports whether the failover key holds a request that is to be carried out now.
-func hasDueFailoverRequest(v View) bool {
+// HasDueFailoverRequest reports whether the failover key holds a request that is to be carried out now.
+func HasDueFailoverRequest(v View) bool {
 	return v.Cluster.Failover.Requested() && failoverScheduleReached(v)
 }
 
@@ -30,7 +30,7 @@ func failoverNamesThisNode(v View) bool {
 // record. One read can return both a request and the leader's reaction to it, so the request must have appeared clearly
 // later.
 func failoverRequestIsNewerThanLease(v View) bool {
-	return v.RequestedFor+leaderlessCycleInterval < v.Lease.VersionAge
+	return v.RequestedFor+LeaderlessCycleInterval < v.Lease.VersionAge
 }
 
 // failoverOverridesChecks reports whether the operator requested a failover (a request that names no leader) knowing

@@ -28,7 +28,7 @@ func startBackupRecovery(v View, d Decision) Decision {
 	if v.Server.Restore.Target != "" {
 		d.Detail += " to " + v.Server.Restore.Target
 	}
-	return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
+	return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 }
 
 // decideRestoredData decides for restored data while the cluster has no leader.
@@ -72,7 +72,7 @@ func whyRestoredDataMayNotLead(v View) Cause {
 func memberThatMayHaveData(v View) string {
 	empty := []string{v.Self.Name, slotname.ForMember(v.Self.Name)}
 	for _, p := range v.Peers {
-		if !p.respondedRecently() || p.Patroni || p.showsEvidenceOfData() {
+		if !p.RespondedRecently() || p.Patroni || p.showsEvidenceOfData() {
 			return p.Name
 		}
 		empty = append(empty, p.Name, slotname.ForMember(p.Name))

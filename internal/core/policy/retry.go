@@ -36,7 +36,8 @@ func retryKind(kind TaskKind, isPermanent bool) TaskKind {
 	return kind
 }
 
-func (t Retries) lastAttempt(kind TaskKind) FailedAttempt {
+// LastAttempt returns the latest failure of a kind of task, or the zero value.
+func (t Retries) LastAttempt(kind TaskKind) FailedAttempt {
 	i := slices.IndexFunc(t, func(e FailedAttempt) bool { return e.Kind == retryKind(kind, false) })
 	if i < 0 {
 		return FailedAttempt{}
@@ -54,7 +55,7 @@ func (t Retries) withAttempt(e FailedAttempt) Retries {
 
 // WithTaskOutcome records the outcome of a task.
 func (t Retries) WithTaskOutcome(o Outcome, at time.Duration) Retries {
-	e := t.lastAttempt(retryKind(o.Kind, o.Permanent))
+	e := t.LastAttempt(retryKind(o.Kind, o.Permanent))
 	e.Kind = retryKind(o.Kind, o.Permanent)
 	switch {
 	case o.Failed != "":
@@ -74,7 +75,7 @@ func (t Retries) WithTaskOutcome(o Outcome, at time.Duration) Retries {
 
 // WithServerCrash records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
 func (t Retries) WithServerCrash(why string, at time.Duration) Retries {
-	e := t.lastAttempt(TaskStartReplica)
+	e := t.LastAttempt(TaskStartReplica)
 	if e.SucceededAt == 0 || at-e.SucceededAt >= minUptime {
 		return t
 	}
@@ -84,7 +85,7 @@ func (t Retries) WithServerCrash(why string, at time.Duration) Retries {
 // WithServerResponse records that the server responds. Its start may already have been counted as failed because it timed
 // out.
 func (t Retries) WithServerResponse(at time.Duration) Retries {
-	e := t.lastAttempt(TaskStartReplica)
+	e := t.LastAttempt(TaskStartReplica)
 	if !e.isFailing() {
 		return t
 	}
@@ -103,8 +104,8 @@ func (t Retries) withFailure(e FailedAttempt, o Outcome, at time.Duration) Retri
 // maxBackoff caps the retry delay, and so the time until a node notices that a problem is fixed.
 const maxBackoff = 30 * time.Second
 
-// backoff returns the delay after the given number of consecutive failures.
-func backoff(times int) time.Duration {
+// Backoff returns the delay after the given number of consecutive failures.
+func Backoff(times int) time.Duration {
 	return min(time.Duration(times*times)*500*time.Millisecond, maxBackoff)
 }
 
@@ -113,8 +114,8 @@ func backoff(times int) time.Duration {
 // one ttl to take over, and more after each failure, so that members that all fail do not pass the lease around
 // rapidly.
 func (t Retries) PersistentStartError(now, ttl time.Duration) string {
-	e := t.lastAttempt(TaskStartReplica)
-	if !e.isPersistentFailure() || now-e.At >= min(2*backoff(e.Failures), maxBackoff)+ttl {
+	e := t.LastAttempt(TaskStartReplica)
+	if !e.isPersistentFailure() || now-e.At >= min(2*Backoff(e.Failures), maxBackoff)+ttl {
 		return ""
 	}
 	return e.Failed
@@ -131,31 +132,31 @@ func (e FailedAttempt) isFailing() bool { return e.Failed != "" && e.SucceededAt
 // needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
 // If a fresh clone does not start either, the source is damaged too, and cloning in a loop would only load it.
 func (t Retries) needsClone(now time.Duration) bool {
-	e, copied := t.lastAttempt(TaskStartReplica), t.lastAttempt(TaskClone)
+	e, copied := t.LastAttempt(TaskStartReplica), t.LastAttempt(TaskClone)
 	failsOnDamage := e.Damaged && e.SucceededAt == 0 && e.Failures >= 2
 	clonedRecently := copied.SucceededAt != 0 && now-copied.SucceededAt <= time.Hour
 	return failsOnDamage && !clonedRecently
 }
 
-// timeUntilRetry returns the time until a failed task may be retried, or 0 if it may run now.
-func timeUntilRetry(v View, kind TaskKind) time.Duration {
-	e := v.Retries.lastAttempt(kind)
+// TimeUntilRetry returns the time until a failed task may be retried, or 0 if it may run now.
+func TimeUntilRetry(v View, kind TaskKind) time.Duration {
+	e := v.Retries.LastAttempt(kind)
 	if !e.isFailing() {
 		return 0
 	}
-	return max(backoff(e.Failures)-(v.Now-e.At), 0)
+	return max(Backoff(e.Failures)-(v.Now-e.At), 0)
 }
 
-// startTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a
+// StartTaskUnlessBackingOff adds an action that starts a task to d, unless that kind of task is backing off after a
 // failure.
-func startTaskUnlessBackingOff(v View, kind TaskKind, d Decision, a Action) Decision {
+func StartTaskUnlessBackingOff(v View, kind TaskKind, d Decision, a Action) Decision {
 	if v.Self.DiskFailed && kind.NeedsStateDirectory() {
 		d.Detail += "; waiting, because " + textDiskFailed
 		return d
 	}
-	if wait := timeUntilRetry(v, kind); wait > 0 {
+	if wait := TimeUntilRetry(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last attempt failed (%s); retrying in %v", d.Detail,
-			v.Retries.lastAttempt(kind).Failed, roundForDisplay(wait))
+			v.Retries.LastAttempt(kind).Failed, roundForDisplay(wait))
 		d.Wake = max(wait, 5*time.Millisecond)
 		return d
 	}

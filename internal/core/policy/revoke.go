@@ -35,13 +35,13 @@ func disconnectFromExpiredLeader(v View, c Config) (Decision, bool) {
 	if !isNeeded || !hasPosition || !leaseExpiredWithoutFailsafe(v) {
 		return Decision{}, false
 	}
-	d := Decision{Reason: ReasonRevoking, Wake: leaderlessCycleInterval,
+	d := Decision{Reason: ReasonRevoking, Wake: LeaderlessCycleInterval,
 		Detail: fmt.Sprintf("the lease of %s has expired; disconnecting from it before the election", v.Lease.Holder)}
-	if last := v.Retries.lastAttempt(TaskDisconnect); isRunningStandby && last.Failures >= maxDisconnectFailures {
+	if last := v.Retries.LastAttempt(TaskDisconnect); isRunningStandby && last.Failures >= maxDisconnectFailures {
 		d.Detail += " failed (" + last.Failed + "); stopping PostgreSQL instead"
-		return startTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
+		return StartTaskUnlessBackingOff(v, TaskStop, d, Stop{}), true
 	}
-	return startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{}), true
+	return StartTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{}), true
 }
 
 // leaseExpiredWithoutFailsafe reports whether the lease has expired, and its holder does not seem to be running in
@@ -52,7 +52,7 @@ func leaseExpiredWithoutFailsafe(v View) bool {
 	if v.Store.Failed { // Only the members that can read the record know whether it has expired.
 		return slices.ContainsFunc(v.Peers, isDisconnected) && !holderMayRun
 	}
-	lacksOnlyVotes := v.Lease.NeedVotes && peersPolledRecently(v) && !holderMayRun
+	lacksOnlyVotes := v.Lease.NeedVotes && PeersPolledRecently(v) && !holderMayRun
 	return v.Lease.Acquirable || lacksOnlyVotes
 }
 
@@ -68,7 +68,7 @@ func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) Cause {
 		return "synchronous_mode is off"
 	case !c.Dynamic.EarlyFailover:
 		return "early_failover is off"
-	case !isSyncLeader(s, leader):
+	case !IsSyncLeader(s, leader):
 		return "the leader has not published its synchronous standbys yet"
 	}
 	return noCause
@@ -109,9 +109,9 @@ func isDisconnected(p Peer) bool { return p.Disconnected }
 // only makes this node disconnect, and the acquisition of the lease does not rely on it.
 func maxReachabilityAge(v View) time.Duration {
 	if v.Self.Site == "" {
-		return leaderlessCycleInterval
+		return LeaderlessCycleInterval
 	}
-	return min(v.Lease.HolderUnreachableFor, maxPeerAge)
+	return min(v.Lease.HolderUnreachableFor, MaxPeerAge)
 }
 
 // hasSyncQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one
@@ -139,7 +139,7 @@ func IsIsolated(v View, c Config) bool {
 		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
 			continue
 		}
-		if p, _ := peerByName(v, m.Name); p.Reachable {
+		if p, _ := PeerByName(v, m.Name); p.Reachable {
 			return false
 		}
 		ignored := c.Dynamic.SynchronousCrossSite == dynconfig.CrossSiteRemoteOnly && cluster.SameSite(m.Site, leader.Site)
@@ -170,7 +170,7 @@ func earlyFailoverBackingOff(v View) bool {
 // decideEarlyFailover decides while the leader's host is unreachable. A synchronous standby that can still reach it
 // vetoes the early failover, because then only the network path has failed.
 func decideEarlyFailover(v View, c Config) (Decision, bool) {
-	if !mayJoinEarlyFailover(v, c) || v.Lease.mayAcquire() || !v.Server.isResponsiveReplica() {
+	if !mayJoinEarlyFailover(v, c) || v.Lease.MayAcquire() || !v.Server.isResponsiveReplica() {
 		return Decision{}, false
 	}
 	holder, unreachable := v.Lease.Holder, v.Lease.HolderUnreachableFor
@@ -207,7 +207,7 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		d.Detail += ", but it is still renewing its lease; retrying later"
 	case !IsIsolated(v, c) && hasSyncQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += "; disconnecting from it to start an early failover"
-		d = startTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
+		d = StartTaskUnlessBackingOff(v, TaskDisconnect, d, Disconnect{})
 	default:
 		d.Detail += "; checking whether the other synchronous standbys can reach it"
 	}

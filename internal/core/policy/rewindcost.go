@@ -54,6 +54,6 @@ func mayCloneInsteadOfRewind(v View) bool {
 	// The tag clonefrom asks to spare the leader base backups, and a remote cluster may be far away.
 	spareLeader := v.Cluster.Config.StandbyCluster ||
 		slices.ContainsFunc(v.Cluster.Members, func(m cluster.Member) bool { return m.Tags.CloneFrom() })
-	failed := v.Retries.lastAttempt(TaskRewind).Failed != "" // It may have been the base backup that failed.
+	failed := v.Retries.LastAttempt(TaskRewind).Failed != "" // It may have been the base backup that failed.
 	return v.Self.CanReplaceRewind && !spareLeader && !failed
 }

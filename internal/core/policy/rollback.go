@@ -154,7 +154,7 @@ func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	if v.Server.ReplayingLocalWAL && v.LastTask.Ago < primaryStartTimeout(v, c) {
-		return Decision{Reason: ReasonStarting, Wake: leaderlessCycleInterval / 5,
+		return Decision{Reason: ReasonStarting, Wake: LeaderlessCycleInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
 	d := rolledBackDecision(why.String() + "; releasing the lease")
@@ -167,7 +167,7 @@ func releaseIfRolledBack(v View, c Config) (Decision, bool) {
 
 // rolledBackDecision returns the decision of a node that has lost WAL, without any action.
 func rolledBackDecision(detail string) Decision {
-	return Decision{Reason: ReasonRolledBack, Finding: FindingRolledBack, Detail: detail, Wake: leaderlessCycleInterval}
+	return Decision{Reason: ReasonRolledBack, Finding: FindingRolledBack, Detail: detail, Wake: LeaderlessCycleInterval}
 }
 
 // findOverwrittenWALEnd finds the end of the WAL that a fenced primary wrote on rolled-back data, so that the release
@@ -175,11 +175,11 @@ func rolledBackDecision(detail string) Decision {
 // release goes ahead and marks the whole timeline as overwritten.
 func findOverwrittenWALEnd(v View) (Decision, bool) {
 	s := v.Server
-	measurable := s.isStoppedWithData() && v.Retries.lastAttempt(TaskFindWALEnd).Failed == ""
+	measurable := s.isStoppedWithData() && v.Retries.LastAttempt(TaskFindWALEnd).Failed == ""
 	if !s.Rollback.Overwrote || s.Branch.End.LSN != 0 || !measurable {
 		return Decision{}, false
 	}
-	return Decision{Reason: ReasonReleasing, Wake: leaderlessCycleInterval, Actions: []Action{FindWALEnd{}},
+	return Decision{Reason: ReasonReleasing, Wake: LeaderlessCycleInterval, Actions: []Action{FindWALEnd{}},
 		Detail: "finding the end of the local WAL before releasing the lease"}, true
 }
 
@@ -190,10 +190,10 @@ func decideRolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
 		d := rolledBackDecision(why.String() + "; starting PostgreSQL read-only")
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	}
 	if v.Server.ReplayingLocalWAL && !operatorForcedThisNode(v) {
-		return Decision{Reason: ReasonNoLeader, Wake: leaderlessCycleInterval,
+		return Decision{Reason: ReasonNoLeader, Wake: LeaderlessCycleInterval,
 			Detail: "no leader; waiting for PostgreSQL to replay its local WAL"}
 	}
 	if !acceptsRolledBackData(v) {

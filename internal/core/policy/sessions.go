@@ -43,22 +43,22 @@ func repairFailingSessions(v View, c Config, d Decision) Decision {
 	}
 	why := fmt.Sprintf("new sessions have failed for %v (%s)", s.FailingFor.Round(time.Second), s.Fault)
 	// A handover that has just failed would probably fail again, so a restart gets its turn.
-	prefersRestart := s.MayRestart && v.LastTask.failed(TaskDemote)
+	prefersRestart := s.MayRestart && v.LastTask.HasFailed(TaskDemote)
 	if v.Lease.Open && !prefersRestart {
 		hasLeaderRole := runsPrimary(v) || isStandbyClusterReplica(v)
-		if !v.Lease.isHeldByThisNode() || !hasLeaderRole {
+		if !v.Lease.IsHeldByThisNode() || !hasLeaderRole {
 			return d
 		}
-		if !peersPolledRecently(v) {
+		if !PeersPolledRecently(v) {
 			d.PollPeers = true
 			return d
 		}
 		if action, to := handOverToWorkingMember(v, c); action != nil {
 			handover := Decision{Reason: ReasonSessionsFail, Detail: why + "; switching over to " + to}
-			return startTaskUnlessBackingOff(v, TaskDemote, handover, action)
+			return StartTaskUnlessBackingOff(v, TaskDemote, handover, action)
 		}
 	}
-	if restart := restartOrRefuse(v, c, Restart{}, why+"; restarting PostgreSQL"); s.MayRestart && hasAction[Restart](restart) {
+	if restart := restartOrRefuse(v, c, Restart{}, why+"; restarting PostgreSQL"); s.MayRestart && HasAction[Restart](restart) {
 		restart.Reason = ReasonSessionsFail
 		return restart
 	}
@@ -79,10 +79,8 @@ func sessionTimeout(v View, c Config) time.Duration {
 
 // isInPlannedOperation reports whether an operator's request relies on the members keeping their roles and their servers.
 func isInPlannedOperation(v View) bool {
-	c := v.Cluster
-	involvesAllMembers := c.Upgrade.Active() || c.Restore.Active() || c.RollingRestart.InProgress()
-	isRequested := hasDueFailoverRequest(v) || v.Restart != nil || v.Reinit != nil
-	return involvesAllMembers || isRequested || v.Preparation.Running()
+	isRequested := HasDueFailoverRequest(v) || v.Restart != nil || v.Reinit != nil
+	return v.plannedStatus().InvolvesAllMembers || isRequested || v.Preparation.Running()
 }
 
 // handOverToWorkingMember returns the action that hands over to the best member whose own probe passes, and that member.

@@ -3,7 +3,6 @@ package policy
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -14,7 +13,7 @@ import (
 // tieBreakSite returns the site whose members win a tie between candidates: the one that a due request names, or else
 // the last leader's. Both come from the DCS, so all members rank alike. It is empty if there is neither.
 func tieBreakSite(v View) string {
-	if r := v.Cluster.Failover; r.Site != "" && hasDueFailoverRequest(v) {
+	if r := v.Cluster.Failover; r.Site != "" && HasDueFailoverRequest(v) {
 		return r.Site
 	}
 	return v.Cluster.Status.CurrentSite
@@ -25,15 +24,15 @@ func compareSites(a, b Peer, site string) int {
 	return compareTrueFirst(cluster.SameSite(a.Site, site), cluster.SameSite(b.Site, site))
 }
 
-// syncStandbyPlacement returns the rule of synchronous_cross_site for the current leader.
-func syncStandbyPlacement(c cluster.Cluster) syncrep.Placement {
+// SyncStandbyPlacement returns the rule of synchronous_cross_site for the current leader.
+func SyncStandbyPlacement(c cluster.Cluster) syncrep.Placement {
 	leader, _ := c.Member(c.Leader.Name)
 	return syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: leader.Site}
 }
 
 // MayBeSyncStandby reports whether a member's tags and site allow it to be a synchronous standby of the current leader.
 func MayBeSyncStandby(c cluster.Cluster, m cluster.Member) bool {
-	return !m.Tags.NoSync() && syncStandbyPlacement(c).Allows(m.Site)
+	return !m.Tags.NoSync() && SyncStandbyPlacement(c).Allows(m.Site)
 }
 
 // PreferredSiteIsReady reports whether this node is the leader outside preferred_site, and a healthy standby there
@@ -41,9 +40,8 @@ func MayBeSyncStandby(c cluster.Cluster, m cluster.Member) bool {
 func PreferredSiteIsReady(v View, c Config) bool {
 	d, state := c.Dynamic, v.Cluster
 	enabled := d.PreferredSite != "" && !d.Pause && !d.ManualFailover
-	busy := WhyOperationBlocked(state, OpReturnToSite, time.Time{}) != ""
 	leadsElsewhere := v.Lease.Open && !v.Store.Failed && v.Self.Site != d.PreferredSite
-	if !enabled || busy || !leadsElsewhere {
+	if !enabled || !leadsElsewhere || v.plannedStatus().DelaysReturnToSite {
 		return false
 	}
 	return slices.ContainsFunc(v.Peers, func(p Peer) bool {
@@ -66,7 +64,7 @@ func returnToPreferredSite(v View, c Config) (Decision, bool) {
 		return Decision{}, false
 	}
 	site := c.Dynamic.PreferredSite
-	return Decision{Reason: ReasonSwitchover, Actions: []Action{RequestSiteSwitchover{Site: site}}, Wake: leaderlessCycleInterval,
+	return Decision{Reason: ReasonSwitchover, Actions: []Action{RequestSiteSwitchover{Site: site}}, Wake: LeaderlessCycleInterval,
 		Detail: fmt.Sprintf("the preferred site %s has had a healthy standby for %v; requesting a switchover", site,
 			roundForDisplay(v.PreferredSiteReadyFor))}, true
 }

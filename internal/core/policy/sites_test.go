@@ -26,7 +26,7 @@ func TestCloneSourceBySite(t *testing.T) {
 			v.Cluster.Members = append(v.Cluster.Members, cluster.Member{Name: name, Site: site, State: cluster.StateRunning,
 				ReplicationState: cluster.ReplicationStreaming, Tags: cluster.Tags{"clonefrom": true}})
 		}
-		require.Equal(t, c.want, chooseCloneSource(v, "a", isStreaming), "%+v", c)
+		require.Equal(t, c.want, chooseCloneSource(v, "a", IsStreaming), "%+v", c)
 	}
 }
 

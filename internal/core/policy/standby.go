@@ -26,16 +26,16 @@ func isStandbyClusterReplica(v View) bool {
 // demotedToStandby reports whether this node's primary was just shut down to turn the cluster into a standby cluster.
 func demotedToStandby(v View) bool {
 	last := v.LastTask
-	justDemoted := last.succeeded(TaskDemote) && last.Member == cluster.RemotePrimary && last.Ago < demotionValidity
+	justDemoted := last.HasSucceeded(TaskDemote) && last.Member == cluster.RemotePrimary && last.Ago < demotionValidity
 	return justDemoted && v.Server.Data == DataReady && !v.Stopping
 }
 
 // decideAsStandbyLeader decides for the lease holder of a standby cluster.
 func decideAsStandbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
-		d := Decision{Reason: ReasonStandbyLeader, Service: ServiceStandbyLeader, Wake: leaderlessCycleInterval,
+		d := Decision{Reason: ReasonStandbyLeader, Service: ServiceStandbyLeader, Wake: LeaderlessCycleInterval,
 			Detail: "converting to a standby cluster; shutting down the primary and sending its remaining WAL"}
-		return startTaskUnlessBackingOff(v, TaskDemote, d, Demote{Target: cluster.RemotePrimary, Force: true})
+		return StartTaskUnlessBackingOff(v, TaskDemote, d, Demote{Target: cluster.RemotePrimary, Force: true})
 	}
 	// The rules for handing over apply only while they have something to do. If they merely waited, as they do for a
 	// primary, nothing would keep this node following the remote cluster.
@@ -78,7 +78,7 @@ func followRemoteCluster(v View, c Config) Decision {
 		}
 	case s.Process == ProcessNone:
 		d.Detail = "starting PostgreSQL as the standby leader; " + why
-		return startTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
+		return StartTaskUnlessBackingOff(v, TaskStartReplica, d, StartReplica{})
 	case s.Process == ProcessForeign:
 		return followLeader(v, c, cluster.RemotePrimary)
 	default:
@@ -132,7 +132,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 		return d, false
 	}
 	if l.Member != cluster.RemotePrimary {
-		d.Probe, d.Wake = cluster.RemotePrimary, leaderlessCycleInterval
+		d.Probe, d.Wake = cluster.RemotePrimary, LeaderlessCycleInterval
 		d.Detail = "requesting the remote cluster's WAL position before promoting"
 		return d, true
 	}
@@ -145,7 +145,7 @@ func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	}
 	d.Wake = 20 * time.Millisecond
 	if l.Age > reconnectTimeout {
-		d.Wake = leaderlessCycleInterval
+		d.Wake = LeaderlessCycleInterval
 	}
 	d.Detail = fmt.Sprintf("waiting for the remote cluster's remaining WAL before promoting (it ends at %v, the "+
 		"local WAL at %v)",

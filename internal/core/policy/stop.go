@@ -6,10 +6,10 @@ func decideShutdown(v View, c Config) Decision {
 	done := Decision{Reason: ReasonStopped, Detail: "shutdown complete", Exit: true}
 	if c.Dynamic.Pause {
 		// Until the lease is renewed as paused, the guard still has a deadline and would stop the primary.
-		hasDeadline := v.Lease.isHeldByThisNode() && !v.Lease.NoDeadline
+		hasDeadline := v.Lease.IsHeldByThisNode() && !v.Lease.NoDeadline
 		if hasDeadline && !v.Store.Failed && v.StoppingFor < c.Dynamic.RetryTimeout {
 			return Decision{Reason: ReasonStopping, Detail: "shutting down; renewing the lease as paused",
-				Actions: []Action{Renew{}}, Wake: leaderlessCycleInterval}
+				Actions: []Action{Renew{}}, Wake: LeaderlessCycleInterval}
 		}
 		done.Detail = "shutting down; PostgreSQL and the lease are left unchanged because the cluster is paused"
 		return done
@@ -17,22 +17,22 @@ func decideShutdown(v View, c Config) Decision {
 	mustRelease := v.Lease.Open || v.Lease.Unreleased && mayReleaseUnconfirmedLease(v)
 	running := v.Server.Process == ProcessRunning
 	switch {
-	case v.Lease.Open && running && v.Server.mayAcceptWrites():
+	case v.Lease.Open && running && v.Server.MayAcceptWrites():
 		return decideLeaderShutdown(v, c)
 	case v.Server.Process == ProcessUnknown: // A server may still be running. The agent's stop timeout ends this wait.
 		d := Decision{Reason: ReasonStopping, Detail: "shutting down; the guard process is not responding",
-			Wake: leaderlessCycleInterval}
+			Wake: LeaderlessCycleInterval}
 		if v.Server.isResponsiveReplica() {
 			d = detachFromUpstream(v, d, "") // The old upstream may return with different WAL meanwhile.
 		}
 		return d
 	case running:
 		return Decision{Reason: ReasonStopping, Detail: "shutting down; stopping PostgreSQL", Actions: []Action{Stop{}},
-			Wake: leaderlessCycleInterval}
-	case mustRelease && v.Store.isReachable():
+			Wake: LeaderlessCycleInterval}
+	case mustRelease && v.Store.IsReachable():
 		r := releaseAction(v)
 		return Decision{Reason: ReasonReleasing, Detail: "shutting down; releasing the lease to " + nameOrAnyMember(r.Target),
-			Actions: []Action{r}, Wake: leaderlessCycleInterval}
+			Actions: []Action{r}, Wake: LeaderlessCycleInterval}
 	}
 	return done
 }
@@ -41,13 +41,13 @@ func decideShutdown(v View, c Config) Decision {
 // proceeds without such a standby, because the agent has to exit.
 func decideLeaderShutdown(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStopping, Detail: "shutting down; choosing a switchover candidate"}
-	if !peersPolledRecently(v) && !v.Store.Failed {
-		d.PollPeers, d.Wake = true, leaderlessCycleInterval
+	if !PeersPolledRecently(v) && !v.Store.Failed {
+		d.PollPeers, d.Wake = true, LeaderlessCycleInterval
 		return d
 	}
 	best := bestCandidate(EvaluateCandidates(v, c))
 	if best.Eligible && !best.Connected && v.StoppingFor < targetConnectTimeout {
-		d.Detail, d.Wake = "shutting down; waiting for an eligible member to stream from this node", leaderlessCycleInterval
+		d.Detail, d.Wake = "shutting down; waiting for an eligible member to stream from this node", LeaderlessCycleInterval
 		return d
 	}
 	target := ""

@@ -34,7 +34,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 		return drop("the scheduled switchover is %v overdue", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("a switchover needs a candidate while the cluster is paused")
-	case v.LastTask.failed(TaskDemote) && v.LastTask.Ago < timeSinceFailoverRequestDue(v):
+	case v.LastTask.HasFailed(TaskDemote) && v.LastTask.Ago < timeSinceFailoverRequestDue(v):
 		return drop("the demotion failed: %s", v.LastTask.Failed)
 	case !scheduled && !begun && v.RequestedFor > switchoverStartTimeout:
 		return drop("the leader could not begin it within %v; repeat the request if it is still needed", switchoverStartTimeout)
@@ -47,7 +47,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	if preparation.Done { // Another candidate may not have caught up, so the prepared one is kept.
 		r.Candidate, waited = preparation.Member, preparation.Ago
 	}
-	if !peersPolledRecently(v) {
+	if !PeersPolledRecently(v) {
 		return Decision{Reason: ReasonSwitchover, Detail: "switchover requested; polling the other members", PollPeers: true,
 			Wake: time.Second}, true
 	}
@@ -81,7 +81,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 func refuseLeaderChange(format string, args ...any) Decision {
 	why := fmt.Sprintf(format, args...)
 	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 }
 
 // switchoverStartTimeout is how long an immediate request may wait for the leader to begin it. It is shorter than the
@@ -97,7 +97,7 @@ func refuseStalledSwitchover(v View, d Decision) Decision {
 	r := v.Cluster.Failover
 	_, preparing := preparationFor(v, RequestSwitchover)
 	immediate := r.Requested() && r.ScheduledAt.IsZero()
-	isLeader := v.Lease.isHeldByThisNode() && !v.Store.Failed
+	isLeader := v.Lease.IsHeldByThisNode() && !v.Store.Failed
 	steppingDown := v.Stopping || v.Task.Kind == TaskDemote || v.Task.Kind == TaskFence
 	working := preparing || len(d.Actions) > 0 || d.PollPeers
 	hopeless := v.Server.LockedOut.Applies() && v.Task.Kind == TaskNone
@@ -118,7 +118,7 @@ const targetConnectTimeout = 5 * time.Second
 func awaitTargetStreaming(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
 		Detail: fmt.Sprintf("switchover requested; waiting for %s to stream from this node", target), PollPeers: true,
-		Wake: leaderlessCycleInterval}
+		Wake: LeaderlessCycleInterval}
 }
 
 // mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it

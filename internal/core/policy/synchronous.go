@@ -62,7 +62,7 @@ func AssessLoss(v View, c Config) LossAssessment {
 	}
 	last := flushedWAL(v).Primary
 	releasedAsRolledBack := last == v.Lease.Holder && v.Lease.Metadata.RolledBack
-	if p, _ := peerByName(v, last); p.RolledBack || releasedAsRolledBack {
+	if p, _ := PeerByName(v, last); p.RolledBack || releasedAsRolledBack {
 		i.RolledBack = last
 	}
 	return i
@@ -99,7 +99,7 @@ func whyNoQuorum(v View, c Config) Cause {
 	s := v.Cluster.Sync
 	// The leader in the sync key has every commit only if it was also the last lease holder. Otherwise another member may
 	// have become the leader and failed before updating the key, and its commits are then on the other standbys.
-	wasLastPrimary := isSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name && !followedLaterLeader(v)
+	wasLastPrimary := IsSyncLeader(s, v.Self.Name) && v.Lease.Holder == v.Self.Name && !followedLaterLeader(v)
 	hasEveryCommit := wasLastPrimary || hasAllWALOfLastLeader(v, v.Server.Branch.End.LSN) || wasPromotedByForce(v)
 	if !syncKeyRestrictsPromotion(s, c) || hasEveryCommit {
 		return noCause
@@ -146,7 +146,7 @@ func hasNoCommitMissingHere(v View, p Peer) bool {
 		return true
 	case p.End.LSN == 0:
 		return false
-	case reportsFullHistory && predatesRestore(v, p.Promotions):
+	case reportsFullHistory && PredatesRestore(v, p.Promotions):
 		// A member with the data from before a restore in place has acknowledged no commit since.
 		return peerWALEndIsFinal(v, p)
 	}
@@ -200,7 +200,7 @@ func countOtherSyncMembers(s cluster.Sync, name string) int {
 // no quorum itself.
 func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
-	needsNone := isSyncLeader(s, p.Name) && (v.Lease.Present || p.Patroni)
+	needsNone := IsSyncLeader(s, p.Name) && (v.Lease.Present || p.Patroni)
 	if !syncKeyRestrictsPromotion(s, c) || hasAllWALOfLastLeader(v, p.End.LSN) || needsNone {
 		return false
 	}

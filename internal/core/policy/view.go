@@ -30,10 +30,8 @@ type View struct {
 	Retries   Retries // recent task failures
 	// Preparation is the preparation of a requested switchover or restart.
 	Preparation Preparation
-	// Upgrade is this node's part in a major upgrade.
-	Upgrade Upgrade
-	// Restore is this node's part in a restore in place.
-	Restore Restore
+	// Planned holds the inputs and the rules of the planned operations. If it is nil, the node takes no part in any.
+	Planned PlannedOperations
 	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
 	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
 	ScheduledIn time.Duration
@@ -47,8 +45,6 @@ type View struct {
 	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
-	// RollingRestart complements Cluster.RollingRestart.
-	RollingRestart RollingRestart
 
 	Stopping    bool          // the agent is shutting down: hand over leadership and stop PostgreSQL
 	StoppingFor time.Duration // time since the shutdown was requested
@@ -391,15 +387,16 @@ type Outcome struct {
 	Failures  int  // number of consecutive failures of this kind of task
 }
 
-// maxPeerAge is the maximum age of a peer's response for use in an election.
-const maxPeerAge = 2 * time.Second
+// MaxPeerAge is the maximum age of a peer's response for use in an election.
+const MaxPeerAge = 2 * time.Second
 
-// peersPolledRecently reports whether all other members were polled recently, whether or not they responded.
-func peersPolledRecently(v View) bool {
-	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > maxPeerAge })
+// PeersPolledRecently reports whether all other members were polled recently, whether or not they responded.
+func PeersPolledRecently(v View) bool {
+	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > MaxPeerAge })
 }
 
-func peerByName(v View, name string) (Peer, bool) {
+// PeerByName returns the status of another member.
+func PeerByName(v View, name string) (Peer, bool) {
 	i := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.Name == name })
 	if i < 0 {
 		return Peer{}, false

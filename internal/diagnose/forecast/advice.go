@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -204,9 +205,9 @@ func describePhase(phase string, o events.Outage) string {
 		return "finding the end of the WAL"
 	case policy.Reason(policy.TaskSendWAL):
 		return "sending the last WAL to a standby"
-	case policy.Reason(policy.TaskEndBranch):
+	case policy.Reason(planned.TaskEndBranch):
 		return "archiving the last WAL"
-	case policy.ReasonRestoring, policy.Reason(policy.TaskInstallCopy):
+	case policy.ReasonRestoring, policy.Reason(planned.TaskInstallCopy):
 		if o.Kind != events.KindRestore {
 			return "abandoning the restore"
 		}

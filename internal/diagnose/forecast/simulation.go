@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -208,7 +209,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
 	s.lease.SetPausedRecordExpires(w.failoverRequest.Candidate == s.Member)
-	v := policy.View{Now: at, Store: policy.DCSState{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
+	v := policy.View{Now: at, Planned: planned.Operations{}, Store: policy.DCSState{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
 		Lease: api.LeaseView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
 			FenceHeadStart: lease.FenceHeadStart(w.policyConfig.Dynamic.TTL)}}

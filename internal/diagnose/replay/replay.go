@@ -10,21 +10,21 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Record is one decision in a response of GET /decisions, with its inputs.
 type Record struct {
 	api.DecisionRecord
-	View   *policy.View   `json:"view"`
-	Config *policy.Config `json:"config"`
+	View   *recording.View   `json:"view"`
+	Config *recording.Config `json:"config"`
 }
 
 // Member returns the name of the member that made the decision.
 func (r Record) Member() string { return r.View.Self.Name }
 
-func (r Record) input() policy.Input { return policy.Input{View: *r.View, Config: r.Config} }
+func (r Record) input() recording.Input { return recording.Input{View: *r.View, Config: r.Config} }
 
 // Parse returns the records in a response of GET /decisions that include their inputs.
 func Parse(response []byte) ([]Record, error) {
@@ -92,7 +92,7 @@ func SelectIncident(records []Record, differences []Difference) []Record {
 // FormatScenario returns the records as the steps of a policy test scenario that expects this version's decisions.
 func FormatScenario(records []Record) (string, error) {
 	var text strings.Builder
-	last := map[string]policy.Input{}
+	last := map[string]recording.Input{}
 	for _, r := range records {
 		input := r.input()
 		now := input.Decide()

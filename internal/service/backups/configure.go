@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
@@ -186,7 +186,7 @@ func checkCluster(c cluster.Cluster, s protected.Settings) error {
 		return refuse("a member runs Patroni, which would not archive to the repository; migrate it first")
 	}
 	const remedy = "every member must be checked, so start it or run `pgregent member remove NAME`"
-	if why := policy.WhyAnyMemberDown(c); why != "" && s.Backups == nil {
+	if why := planned.WhyAnyMemberDown(c); why != "" && s.Backups == nil {
 		return refuse("%s; %s", why, remedy)
 	}
 	for _, slot := range c.Status.RetainSlots {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/core/ancestry"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -145,12 +145,12 @@ func (p *InPlace) clearRequest(ctx context.Context, id, author string) error {
 }
 
 // Request implements restore.Restorer.
-func (p *InPlace) Request() policy.RestoreRequest {
+func (p *InPlace) Request() planned.RestoreRequest {
 	s, _ := p.Manager.Settings.Current()
 	if s.Restore == nil {
-		return policy.RestoreRequest{}
+		return planned.RestoreRequest{}
 	}
-	return policy.RestoreRequest{ID: s.Restore.ID, Timeline: s.Restore.Timeline, Confirmed: s.Restore.Confirmed}
+	return planned.RestoreRequest{ID: s.Restore.ID, Timeline: s.Restore.Timeline, Confirmed: s.Restore.Confirmed}
 }
 
 // withRepository calls f if the protected settings authorize the restore with the given ID.

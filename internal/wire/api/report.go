@@ -136,7 +136,7 @@ type DecisionRecord struct {
 	Actions  []string      `json:"actions,omitempty"`
 	Outcome  string        `json:"outcome,omitempty"` // the first failure; empty if all actions succeeded
 	Duration time.Duration `json:"duration"`
-	// View is the policy.View on which the decision was based. Config is the policy.Config if it differs from the
+	// View is the recording.View on which the decision was based. Config is the recording.Config if it differs from the
 	// configuration in the DCS.
 	View   any `json:"view,omitempty"`
 	Config any `json:"config,omitempty"`

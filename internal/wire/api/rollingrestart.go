@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -59,8 +59,8 @@ func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) Rollin
 	if !r.InProgress() {
 		s.State = RollingScheduled
 	}
-	plan := policy.PlanRollingRestart(c, r)
-	s.Warning = policy.DescribeSyncStandbyImpact(c, plan)
+	plan := planned.PlanRollingRestart(c, r)
+	s.Warning = planned.DescribeSyncStandbyImpact(c, plan)
 	if i := slices.IndexFunc(plan, func(step cluster.RestartStep) bool { return step.Member == r.Step.Member }); i >= 0 {
 		plan = slices.Delete(plan, i, i+1)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -108,7 +108,7 @@ func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	if strings.HasPrefix(line, "pgregent restart") {
 		// If the primary has raised max_connections, the standbys restart by themselves before they can replay that.
 		c.AwaitReplayed()
-		rig.Eventually(t, 2*time.Minute, "all members are up", func() bool { return policy.WhyAnyMemberDown(*c.State()) == "" })
+		rig.Eventually(t, 2*time.Minute, "all members are up", func() bool { return planned.WhyAnyMemberDown(*c.State()) == "" })
 	}
 	if !strings.Contains(line, "pause") {
 		c.AwaitReady()

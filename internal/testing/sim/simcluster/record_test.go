@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 )
 
 // TestRecordsReplay checks that every decision in all scenarios is reproduced from its record, and from a scenario
@@ -24,13 +25,13 @@ func TestRecordsReplay(t *testing.T) {
 		}
 		text, err := os.ReadFile(f)
 		require.NoError(t, err)
-		last, reasons, again := map[string]policy.Input{}, map[string]policy.Reason{}, NewScenario(Options{Details: true}, false)
+		last, reasons, again := map[string]recording.Input{}, map[string]policy.Reason{}, NewScenario(Options{Details: true}, false)
 		decide := func(v policy.View, c policy.Config) policy.Decision {
 			d, name := policy.Decide(v, c), v.Self.Name
 			if d.Reason == reasons[name] {
 				return d
 			}
-			q := policy.NewInput(v, c)
+			q := recording.NewInput(v, c)
 			changes, err := q.Diff(last[name])
 			require.NoError(t, err)
 			decision, err := again.runBlock(append([]string{"decide " + name}, strings.Split(changes, "\n")...))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -19,7 +19,7 @@ import (
 
 // restoreRequest stands for the protected settings and the repository in a restore in place.
 type restoreRequest struct {
-	policy.RestoreRequest
+	planned.RestoreRequest
 	target *walRecord
 	fork   *walRecord // the end of the WAL that the leader has offered to the other members
 	kept   *walRecord // the end of the branch that the leader has archived
@@ -86,7 +86,7 @@ func (w *World) requestRestore(target *walRecord, isAuthorized bool) func(contex
 			return r, err
 		})
 		if err == nil && isAuthorized {
-			request := policy.RestoreRequest{ID: r.ID, Timeline: w.oracle.lineageTip.branch.tli}
+			request := planned.RestoreRequest{ID: r.ID, Timeline: w.oracle.lineageTip.branch.tli}
 			w.restoreRequest = restoreRequest{RestoreRequest: request, target: target}
 		}
 		return err
@@ -145,7 +145,7 @@ type restorer struct{ *controller }
 
 var errRestorePhase = errors.New("the copy is not in the required phase of the restore")
 
-func (r restorer) Request() policy.RestoreRequest { return r.n.w.restoreRequest.RestoreRequest }
+func (r restorer) Request() planned.RestoreRequest { return r.n.w.restoreRequest.RestoreRequest }
 
 func (r restorer) Stage(ctx context.Context, id string, _ func(string)) (backup.Copy, error) {
 	r.a.checkSchedulerYielded("Restorer.Stage")
@@ -250,7 +250,7 @@ func (r restorer) Withdraw(_ context.Context, id string) error {
 	w := r.n.w
 	record := w.decoder.Decode(r.n.currentStore().snapshot()).Restore
 	if isInProgress := record.ID == id && record.Active(); w.restoreRequest.ID == id && !isInProgress {
-		w.restoreRequest.RestoreRequest = policy.RestoreRequest{}
+		w.restoreRequest.RestoreRequest = planned.RestoreRequest{}
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -18,7 +18,7 @@ import (
 type Scenario struct {
 	opt              Options
 	w                *World
-	lastInputs       map[string]policy.Input // each member's last input to the decide command
+	lastInputs       map[string]recording.Input // each member's last input to the decide command
 	outputLines      []string
 	temporarilyMuted bool
 	outputDisabled   bool
@@ -80,7 +80,7 @@ func (s *Scenario) decide(member, changes string) (string, error) {
 		return "", fmt.Errorf("decide %s: %w", member, err)
 	}
 	if s.lastInputs == nil {
-		s.lastInputs = map[string]policy.Input{}
+		s.lastInputs = map[string]recording.Input{}
 	}
 	s.lastInputs[member] = q
 	d := q.Decide()

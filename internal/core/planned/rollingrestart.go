@@ -1,4 +1,4 @@
-package policy
+package planned
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -37,14 +38,9 @@ type RollingRestart struct {
 	FellBack bool
 }
 
-// RequestRolling is the request that a step of a rolling restart makes. Refusing it stops the rolling restart.
-const RequestRolling Request = "rolling restart"
-
 // UpdateRollingRestart writes the record of the rolling restart if it has not changed since it was read. If the record
 // has a switchover as its step, the same transaction requests that switchover.
 type UpdateRollingRestart struct{ Record cluster.RollingRestart }
-
-func (UpdateRollingRestart) action() {}
 
 func (a UpdateRollingRestart) String() string {
 	switch r := a.Record; {
@@ -57,70 +53,69 @@ func (a UpdateRollingRestart) String() string {
 }
 
 // addRollingRestartActions adds this node's part in a rolling restart to the decision d.
-func addRollingRestartActions(v View, c Config, d Decision) Decision {
+func addRollingRestartActions(v view, c policy.Config, d policy.Decision) policy.Decision {
 	r := v.Cluster.RollingRestart
 	if !r.Active() || v.Store.Failed {
 		return d
 	}
 	if r.InProgress() {
-		d.Wake = minWakeInterval(d.Wake, rollingMemberInterval)
+		d.Wake = policy.MinWakeInterval(d.Wake, rollingMemberInterval)
 	}
 	// The refusal writes to the DCS, and a fence must never wait for that.
-	if why := whyRestartStepFailed(v); why.Applies() && !hasAction[Fence](d) {
-		refusal := Refuse{Request: RequestRolling, Why: textRestartFailed + ": " + why.String()}
-		d.Actions = append([]Action{refusal}, d.Actions...)
+	if why := whyRestartStepFailed(v); why.Applies() && !policy.HasAction[policy.Fence](d) {
+		refusal := policy.Refuse{Request: policy.RequestRolling, Why: policy.TextRestartFailed + ": " + why.String()}
+		d.Actions = append([]policy.Action{refusal}, d.Actions...)
 		return d
 	}
-	idle := len(d.Actions) == 0 && (d.Service.isLeader() || d.Service == ServiceReplica)
+	idle := len(d.Actions) == 0 && (d.Service.IsLeader() || d.Service == policy.ServiceReplica)
 	// A standby with recovery_min_apply_delay may not stream for hours, and would never get its turn.
-	awaitsDelay := d.Service == ServiceReplicaNotStreaming && RollingRestartToleratesDisconnected(v.Cluster, v.Self.Name)
+	awaitsDelay := d.Service == policy.ServiceReplicaNotStreaming && RollingRestartToleratesDisconnected(v.Cluster, v.Self.Name)
 	if !idle && !awaitsDelay {
 		return d
 	}
-	if d.Service.isLeader() {
+	if d.Service.IsLeader() {
 		if d = coordinateRollingRestart(v, c, d); len(d.Actions) > 0 {
 			return d
 		}
 	}
-	if !isOwnTurnToRestart(v, c) {
+	if !isOwnTurnToRestart(v) || c.Dynamic.Pause {
 		return d
 	}
-	if restart, ok := restartWhenPrepared(v, c, Restart{Rolling: true}, "a rolling restart has reached this node"); ok {
+	if restart, ok := policy.RestartWhenPrepared(v.View, c, policy.Restart{Rolling: true}, "a rolling restart has reached this node"); ok {
 		return restart
 	}
 	return d
 }
 
 // whyRestartStepFailed returns why this node has just failed to carry out the current step.
-func whyRestartStepFailed(v View) Cause {
+func whyRestartStepFailed(v view) policy.Cause {
 	switch last := v.LastTask; {
 	case v.Cluster.RollingRestart.Step.Member != v.Self.Name:
 	case v.RollingRestart.FellBack:
 		return "PostgreSQL does not start with the new settings, so the last working ones are used"
-	case last.Kind == TaskRestart && last.Ago < v.RollingRestart.VersionAge:
-		return Cause(last.Failed)
+	case last.Kind == policy.TaskRestart && last.Ago < v.RollingRestart.VersionAge:
+		return policy.Cause(last.Failed)
 	}
-	return noCause
+	return ""
 }
 
 // isOwnTurnToRestart reports whether the current step asks this node to restart the server that it is running.
-func isOwnTurnToRestart(v View, c Config) bool {
+func isOwnTurnToRestart(v view) bool {
 	r := v.Cluster.RollingRestart
 	isOwnStep := r.Active() && r.Step.Member == v.Self.Name && r.Step.Method != cluster.RestartBySwitchover
 	isCurrent := r.Step.Leader == v.Cluster.Leader.Name && r.Step.PostmasterStart == v.RollingRestart.PostmasterStart
 	shouldStream := !v.Self.Tags.NoStream() && !RollingRestartToleratesDisconnected(v.Cluster, v.Self.Name)
 	lostUpstream := r.Step.Method == cluster.RestartStandby && shouldStream && !v.Server.Streaming
 	// A restart would keep this standby from taking over if its leader has failed or is about to hand over.
-	mayBePromoted := lostUpstream || hasDueFailoverRequest(v)
-	mustWait := mayBePromoted || c.Dynamic.Pause
-	return isOwnStep && isCurrent && !mustWait
+	mayBePromoted := lostUpstream || policy.HasDueFailoverRequest(v.View)
+	return isOwnStep && isCurrent && !mayBePromoted
 }
 
 // coordinateRollingRestart is the leader's part. It adds a write of the record to d, or says what it is waiting for.
-func coordinateRollingRestart(v View, c Config, d Decision) Decision {
+func coordinateRollingRestart(v view, c policy.Config, d policy.Decision) policy.Decision {
 	r := v.Cluster.RollingRestart
 	if in := v.RollingRestart.ScheduledIn; in > 0 && !r.InProgress() {
-		d.Wake = minWakeInterval(d.Wake, in)
+		d.Wake = policy.MinWakeInterval(d.Wake, in)
 		return d
 	}
 	next, waiting := nextRollingRestartRecord(v, c)
@@ -128,18 +123,18 @@ func coordinateRollingRestart(v View, c Config, d Decision) Decision {
 		next = r.Failed(fmt.Sprintf("timed out after %v: %s", r.Timeout(), waiting))
 		waiting = ""
 	}
-	d.Wake = minWakeInterval(d.Wake, rollingLeaderInterval)
+	d.Wake = policy.MinWakeInterval(d.Wake, rollingLeaderInterval)
 	if waiting == "" {
-		d.Actions = []Action{UpdateRollingRestart{Record: next}}
+		d.Actions = []policy.Action{UpdateRollingRestart{Record: next}}
 		return d
 	}
 	d.Detail += "; the rolling restart is waiting: " + waiting
-	d.PollPeers = r.Step.Member == "" || !peersPolledRecently(v)
+	d.PollPeers = r.Step.Member == "" || !policy.PeersPolledRecently(v.View)
 	return d
 }
 
 // nextRollingRestartRecord returns either the next version of the record, or why it is too early for one.
-func nextRollingRestartRecord(v View, c Config) (next cluster.RollingRestart, waiting string) {
+func nextRollingRestartRecord(v view, c policy.Config) (next cluster.RollingRestart, waiting string) {
 	r := v.Cluster.RollingRestart
 	if why := WhyNoRollingRestart(v.Cluster, r); why != "" {
 		return r.Failed(why), ""
@@ -190,7 +185,7 @@ func concludeRollingRestart(c cluster.Cluster, r cluster.RollingRestart) cluster
 
 // superviseRestartStep returns the record after the current step has succeeded, failed or been taken back. Otherwise it
 // returns what the step is waiting for.
-func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) {
+func superviseRestartStep(v view) (next cluster.RollingRestart, waiting string) {
 	r := v.Cluster.RollingRestart
 	step := r.Step
 	m, _ := v.Cluster.Member(step.Member)
@@ -214,12 +209,12 @@ func superviseRestartStep(v View) (next cluster.RollingRestart, waiting string) 
 }
 
 // isOtherMemberDown reports whether a member other than the named one is known to be down or not replicating.
-func isOtherMemberDown(v View, name string) bool {
-	return peersPolledRecently(v) && whyOtherMemberUnavailable(v, name) != ""
+func isOtherMemberDown(v view, name string) bool {
+	return policy.PeersPolledRecently(v.View) && whyOtherMemberUnavailable(v, name) != ""
 }
 
 // completeRestartStep returns the record after the member of the current step has started again.
-func completeRestartStep(v View) cluster.RollingRestart {
+func completeRestartStep(v view) cluster.RollingRestart {
 	r := v.Cluster.RollingRestart
 	step := r.Step
 	r.Restarted = slices.DeleteFunc(slices.Clone(r.Restarted), func(name string) bool {
@@ -238,7 +233,7 @@ func completeRestartStep(v View) cluster.RollingRestart {
 
 // whyOtherMemberUnavailable returns why a member other than except is not up and replicating, or "" if all are. The key of a
 // failed member remains for a while, so the leader also polls the members and checks its own WAL senders.
-func whyOtherMemberUnavailable(v View, except string) string {
+func whyOtherMemberUnavailable(v view, except string) string {
 	direct := directStandbys(v.Cluster)
 	for _, name := range rollingRestartMembers(v.Cluster, v.Cluster.RollingRestart) {
 		if name == except {
@@ -248,13 +243,13 @@ func whyOtherMemberUnavailable(v View, except string) string {
 			return why
 		}
 		m, _ := v.Cluster.Member(name)
-		p, _ := peerByName(v, name)
+		p, _ := policy.PeerByName(v.View, name)
 		isDirect := slices.ContainsFunc(direct, func(m cluster.Member) bool { return m.Name == name })
 		switch {
 		case m.PostmasterStart == 0:
 			return name + " has not acknowledged the rolling restart; its agent may be too old"
 		case name == v.Self.Name:
-		case !p.respondedRecently():
+		case !p.RespondedRecently():
 			return name + " has not responded"
 		case p.Running && RollingRestartToleratesDisconnected(v.Cluster, name):
 		case !p.Running, isDirect && !p.Connected:
@@ -266,7 +261,7 @@ func whyOtherMemberUnavailable(v View, except string) string {
 
 // whyReplicationNotRecovered returns why replication has not recovered from the last step, or "" if it has: the
 // standbys have caught up, and those that can be synchronous are.
-func whyReplicationNotRecovered(v View, c Config) string {
+func whyReplicationNotRecovered(v view, c policy.Config) string {
 	target := min(v.Cluster.RollingRestart.CatchUpLSN, v.Server.Branch.End.LSN) // A failover may have lost WAL.
 	for _, p := range v.Peers {
 		if RollingRestartToleratesDisconnected(v.Cluster, p.Name) {
@@ -283,9 +278,9 @@ func whyReplicationNotRecovered(v View, c Config) string {
 	candidates, sync := syncCandidates(v.Cluster), v.Cluster.Sync
 	voters := 0
 	for _, m := range candidates {
-		fallback := syncStandbyPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
+		fallback := policy.SyncStandbyPlacement(v.Cluster).IsFallback(syncrep.Standby{Site: m.Site})
 		switch {
-		case sync.IsVoter(m.Name) && isSyncLeader(sync, v.Self.Name):
+		case sync.IsVoter(m.Name) && policy.IsSyncLeader(sync, v.Self.Name):
 			voters++
 		case c.Dynamic.SynchronousMode == "quorum" && !m.Tags.NoFailover() && !fallback:
 			return m.Name + " is not a synchronous standby yet"

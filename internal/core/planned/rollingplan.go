@@ -1,10 +1,11 @@
-package policy
+package planned
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -72,7 +73,7 @@ func directStandbys(c cluster.Cluster) []cluster.Member {
 func hasSwitchoverCandidate(c cluster.Cluster) bool {
 	return slices.ContainsFunc(directStandbys(c), func(m cluster.Member) bool {
 		isCandidate := !m.Tags.NoFailover() && m.Degraded == ""
-		return isCandidate && (c.Config.SynchronousMode == "" || MayBeSyncStandby(c, m))
+		return isCandidate && (c.Config.SynchronousMode == "" || policy.MayBeSyncStandby(c, m))
 	})
 }
 
@@ -81,7 +82,7 @@ func syncCandidates(c cluster.Cluster) []cluster.Member {
 	if c.Config.SynchronousMode == "" || c.Config.StandbyCluster {
 		return nil
 	}
-	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !MayBeSyncStandby(c, m) })
+	return slices.DeleteFunc(directStandbys(c), func(m cluster.Member) bool { return !policy.MayBeSyncStandby(c, m) })
 }
 
 // DescribeSyncStandbyImpact returns the consequence of a plan that restarts or promotes the only synchronous standby, or ""
@@ -146,6 +147,26 @@ func whyMemberDown(c cluster.Cluster, name string) string {
 	case RollingRestartToleratesDisconnected(c, name):
 	case name != c.Leader.Name && !m.Tags.NoStream() && m.ReplicationState != cluster.ReplicationStreaming:
 		return name + " is not streaming"
+	}
+	return ""
+}
+
+// RollingRestartToleratesDisconnected reports whether a rolling restart continues while the named member does not
+// stream: it delays its replay, and neither commits nor a failover rely on it.
+func RollingRestartToleratesDisconnected(c cluster.Cluster, name string) bool {
+	m, _ := c.Member(name)
+	mayAcknowledge := c.Config.SynchronousMode != "" && policy.MayBeSyncStandby(c, m)
+	return m.ApplyDelay > 0 && m.Tags.NoFailover() && !mayAcknowledge
+}
+
+// whyReplayDelayExceedsTimeout returns which standby r would wait for in vain, with a remedy, or "".
+func whyReplayDelayExceedsTimeout(c cluster.Cluster, r cluster.RollingRestart) string {
+	for _, m := range c.Members {
+		awaited := m.Name != c.Leader.Name && !m.Tags.NoStream() && !RollingRestartToleratesDisconnected(c, m.Name)
+		if awaited && m.ApplyDelay > 0 && m.ApplyDelay >= r.Timeout() {
+			return fmt.Sprintf("%s has a recovery_min_apply_delay of %v, so it cannot catch up within the timeout of %v; "+
+				"give it the tags nofailover and nosync, or raise --timeout", m.Name, m.ApplyDelay, r.Timeout())
+		}
 	}
 	return ""
 }

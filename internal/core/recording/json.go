@@ -1,4 +1,4 @@
-package policy
+package recording
 
 import (
 	"bytes"
@@ -13,12 +13,16 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/core/planned"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// View and Config are recorded as JSON for operators who investigate a decision, and for `pgregent replay`, which
-// repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
-// are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
+// View is a policy.View that can be encoded.
+type View policy.View
+
+// Config is a policy.Config that can be encoded.
+type Config policy.Config
 
 // isFieldOmitted reports whether a field is left out. Such fields affect no decision, and are large or may hold a
 // secret.
@@ -44,7 +48,10 @@ func (v View) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON decodes the output of MarshalJSON.
-func (v *View) UnmarshalJSON(b []byte) error { return decodeCompactJSON(b, v) }
+func (v *View) UnmarshalJSON(b []byte) error {
+	v.Planned = planned.Operations{} // The zero value is omitted.
+	return decodeCompactJSON(b, v)
+}
 
 // MarshalJSON encodes the configuration without secrets.
 func (c Config) MarshalJSON() ([]byte, error) {
@@ -66,6 +73,10 @@ func toCompactJSON(v reflect.Value) any {
 		return x.Error()
 	case encoding.TextMarshaler:
 		return x
+	case planned.Operations:
+		if v.Kind() == reflect.Interface {
+			return toCompactJSON(v.Elem())
+		}
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -151,6 +162,11 @@ func setFromJSON(v reflect.Value, from any) error {
 	case v.Type() == reflect.TypeFor[error]() && isText:
 		v.Set(reflect.ValueOf(errors.New(text)))
 		return nil
+	case v.Type() == reflect.TypeFor[policy.PlannedOperations]():
+		var operations planned.Operations
+		err := setFromJSON(reflect.ValueOf(&operations).Elem(), from)
+		v.Set(reflect.ValueOf(operations))
+		return err
 	case v.Type() == reflect.TypeFor[time.Duration]() && isText:
 		d, err := time.ParseDuration(text)
 		v.SetInt(int64(d))

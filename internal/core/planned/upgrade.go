@@ -1,9 +1,10 @@
-package policy
+package planned
 
 import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -49,10 +50,10 @@ const (
 
 // Tasks of an upgrade. Each is started by the action of the same name.
 const (
-	TaskUpgradePrimary  TaskKind = "upgrade primary"
-	TaskRelink          TaskKind = "relink"
-	TaskSwitchVersion   TaskKind = "switch version"
-	TaskRollBackUpgrade TaskKind = "roll back upgrade"
+	TaskUpgradePrimary  policy.TaskKind = "upgrade primary"
+	TaskRelink          policy.TaskKind = "relink"
+	TaskSwitchVersion   policy.TaskKind = "switch version"
+	TaskRollBackUpgrade policy.TaskKind = "roll back upgrade"
 )
 
 // Actions of an upgrade.
@@ -74,12 +75,8 @@ type (
 	RollBackUpgrade struct{}
 )
 
-func (WriteUpgrade) action()    {}
-func (CommitUpgrade) action()   {}
-func (UpgradePrimary) action()  {}
-func (Relink) action()          {}
-func (SwitchVersion) action()   {}
-func (RollBackUpgrade) action() {}
+// RenewsLease implements policy.RenewingAction.
+func (CommitUpgrade) RenewsLease() {}
 
 func (a WriteUpgrade) String() string  { return "record upgrade as " + string(a.Record.State) }
 func (CommitUpgrade) String() string   { return "commit upgrade" }
@@ -103,7 +100,7 @@ const (
 
 // decideUpgrade decides while the local data directory is between two versions, or of a version that the cluster has
 // left. No task is running. It returns false if the usual rules apply.
-func decideUpgrade(v View, c Config) (Decision, bool) {
+func decideUpgrade(v view, c policy.Config) (policy.Decision, bool) {
 	u, local := v.Cluster.Upgrade, v.Upgrade
 	between := local.Phase == UpgradeLinking || local.Phase == UpgradeLinked
 	involvedInLease := v.Lease.Open || v.Lease.Unreleased
@@ -112,13 +109,13 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 		return upgradeDecision("waiting for an interrupted step of the upgrade to end"), true
 	case (between || local.Phase == UpgradeCommitting) && leaderUpgradeKeepsFailing(v):
 		d := upgradeDecision("releasing the lease because the data directory is stuck between two versions: %s", v.LastTask.Failed)
-		d.Actions = []Action{Release{Unable: true}}
+		d.Actions = []policy.Action{policy.Release{Unable: true}}
 		return d, true
 	case local.Phase == UpgradeCommitting && !v.Stopping:
 		return decideVersionSwitch(v), true
-	case !v.Store.isReachable():
+	case !v.Store.IsReachable():
 		// The usual rules are safe meanwhile, because a data directory that is between two versions cannot be started.
-		return Decision{}, false
+		return policy.Decision{}, false
 	case u.State == cluster.UpgradeCutover && u.Leader == v.Self.Name:
 		return commitOrFailUpgrade(v, c), true
 	case between:
@@ -126,54 +123,54 @@ func decideUpgrade(v View, c Config) (Decision, bool) {
 	case isStillOnOldVersion(v) && !v.Stopping && !involvedInLease:
 		return decideOnOldVersion(v, c), true
 	}
-	return Decision{}, false
+	return policy.Decision{}, false
 }
 
 // leaderUpgradeKeepsFailing reports whether the leader keeps failing to complete or roll back its data directory, for
 // example because its disk is full. Another member can then take over, on the version that the DCS names.
-func leaderUpgradeKeepsFailing(v View) bool {
+func leaderUpgradeKeepsFailing(v view) bool {
 	last := v.LastTask
 	failing := (last.Kind == TaskSwitchVersion || last.Kind == TaskRollBackUpgrade) && last.Failures >= 3
 	holdsLease := v.Lease.Open || v.Lease.Unreleased
-	mayRelease := holdsLease && v.Server.Process == ProcessNone && !v.Store.Failed
+	mayRelease := holdsLease && v.Server.Process == policy.ProcessNone && !v.Store.Failed
 	return failing && mayRelease
 }
 
-func upgradeDecision(format string, args ...any) Decision {
-	return Decision{Reason: ReasonUpgrading, Detail: fmt.Sprintf(format, args...), Wake: leaderlessCycleInterval,
-		isUpgradeStep: true}
+func upgradeDecision(format string, args ...any) policy.Decision {
+	return policy.Decision{Reason: policy.ReasonUpgrading, Detail: fmt.Sprintf(format, args...), Wake: policy.LeaderlessCycleInterval,
+		PlannedStep: stepOfUpgrade}
 }
 
-func decideVersionSwitch(v View) Decision {
-	return startTaskUnlessBackingOff(v, TaskSwitchVersion, upgradeDecision("switching to the upgraded data directory"), SwitchVersion{})
+func decideVersionSwitch(v view) policy.Decision {
+	return policy.StartTaskUnlessBackingOff(v.View, TaskSwitchVersion, upgradeDecision("switching to the upgraded data directory"), SwitchVersion{})
 }
 
 // commitOrFailUpgrade commits or fails the upgrade, once UpgradePrimary has ended for any reason.
-func commitOrFailUpgrade(v View, c Config) Decision {
+func commitOrFailUpgrade(v view, c policy.Config) policy.Decision {
 	u, local := v.Cluster.Upgrade, v.Upgrade
 	why := whyUpgradeCannotCommit(v, c)
 	switch {
 	case why != "":
-	case v.LastTask.failed(TaskUpgradePrimary):
+	case v.LastTask.HasFailed(TaskUpgradePrimary):
 		why = v.LastTask.Failed
 	case local.Phase != UpgradeLinked || local.ID != u.ID:
 		why = "the cutover on " + u.Leader + " was interrupted"
-	case v.Server.Process != ProcessNone || v.Lease.Verdict != OwnershipHeld:
+	case v.Server.Process != policy.ProcessNone || v.Lease.Verdict != policy.OwnershipHeld:
 		return upgradeDecision("waiting for the guard process and the lease before committing the upgrade")
 	default:
 		u.State, u.NewSystemID, u.Checkpoint = cluster.UpgradeCommitted, local.NewSystemID, local.Checkpoint
 		d := upgradeDecision("pg_upgrade has succeeded; committing the upgrade to PostgreSQL %d", u.To)
-		d.Actions = []Action{CommitUpgrade{u}}
+		d.Actions = []policy.Action{CommitUpgrade{u}}
 		return d
 	}
 	d := upgradeDecision("abandoning the upgrade: %s", why)
-	d.Actions = []Action{WriteUpgrade{u.Fail(why)}}
+	d.Actions = []policy.Action{WriteUpgrade{u.Fail(why)}}
 	return d
 }
 
 // whyUpgradeCannotCommit returns why an upgrade before its commit point must be abandoned, or "". This node is the
 // upgrade's leader or holds the lease.
-func whyUpgradeCannotCommit(v View, c Config) string {
+func whyUpgradeCannotCommit(v view, c policy.Config) string {
 	u := v.Cluster.Upgrade
 	switch {
 	case u.Leader != v.Self.Name || !v.Lease.Open || v.Lease.Epoch != u.Epoch:
@@ -190,60 +187,60 @@ func whyUpgradeCannotCommit(v View, c Config) string {
 //
 // Safety: the commit is conditional on an upgrade record that shows this node's cutover, and the record no longer does. A
 // commit that is still in flight therefore fails, and cannot arrive after the data directory was rolled back.
-func completeOrRollBackDataUpgrade(v View) (Decision, bool) {
+func completeOrRollBackDataUpgrade(v view) (policy.Decision, bool) {
 	local := v.Upgrade
 	u := v.Cluster.Upgrade
 	current := local.NewSystemID == v.Cluster.Initialize.SystemID || u.Committed() && local.NewSystemID == u.NewSystemID
 	committed := local.Phase == UpgradeLinked && current
 	switch {
-	case v.Stopping && (timeUntilRetry(v, TaskSwitchVersion) > 0 || timeUntilRetry(v, TaskRollBackUpgrade) > 0):
-		return Decision{}, false // The next agent tries again.
+	case v.Stopping && (policy.TimeUntilRetry(v.View, TaskSwitchVersion) > 0 || policy.TimeUntilRetry(v.View, TaskRollBackUpgrade) > 0):
+		return policy.Decision{}, false // The next agent tries again.
 	case committed:
 		return decideVersionSwitch(v), true
 	}
 	d := upgradeDecision("the upgrade was not committed; restoring the old data directory")
-	return startTaskUnlessBackingOff(v, TaskRollBackUpgrade, d, RollBackUpgrade{}), true
+	return policy.StartTaskUnlessBackingOff(v.View, TaskRollBackUpgrade, d, RollBackUpgrade{}), true
 }
 
 // isStillOnOldVersion reports whether the cluster has committed an upgrade that this node has not followed yet.
-func isStillOnOldVersion(v View) bool {
+func isStillOnOldVersion(v view) bool {
 	u := v.Cluster.Upgrade
-	lostAfterPreflight := isPreparedForUpgrade(v) && v.Server.hasNoData()
+	lostAfterPreflight := isPreparedForUpgrade(v) && v.Server.HasNoData()
 	return u.SupersedesSystemID(v.Server.SystemID) || u.Committed() && lostAfterPreflight
 }
 
 // isPreparedForUpgrade reports whether this node has completed the preparations for the current upgrade.
-func isPreparedForUpgrade(v View) bool {
+func isPreparedForUpgrade(v view) bool {
 	return v.Upgrade.Phase == UpgradePrepared && v.Upgrade.ID == v.Cluster.Upgrade.ID
 }
 
 // decideOnOldVersion stops a standby of the old version at the old primary's shutdown checkpoint, and relinks it.
-func decideOnOldVersion(v View, c Config) Decision {
+func decideOnOldVersion(v view, c policy.Config) policy.Decision {
 	u, s := v.Cluster.Upgrade, v.Server
 	switch {
-	case u.RevertTo == v.Self.Name && s.Data == DataReady && v.Lease.mayAcquire():
+	case u.RevertTo == v.Self.Name && s.Data == policy.DataReady && v.Lease.MayAcquire():
 		return acquireLeaseToRevertUpgrade(v, c)
-	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
-	case s.Process != ProcessNone:
+	case s.Process == policy.ProcessUnknown:
+		return policy.Decision{Reason: policy.ReasonGuardUnresponsive, Detail: "the guard process is not responding", Wake: time.Second}
+	case s.Process != policy.ProcessNone:
 		return stopOldVersionAfterReplay(v)
 	case needsRecoveryBeforeUpgrade(v):
 		d := upgradeDecision("starting the old version once more, to replay its WAL and shut it down cleanly")
-		d.Actions = []Action{StartReplica{}}
+		d.Actions = []policy.Action{policy.StartReplica{}}
 		return d
 	case u.KeepsOnOldVersion(v.Self.Name) || u.RevertTo != "":
 		return keepOldVersionData(v, "this node stays on the old version, with PostgreSQL stopped")
 	}
-	last := v.Retries.lastAttempt(TaskRelink)
-	prepared := isPreparedForUpgrade(v) && s.Data == DataReady && !u.Cleanup
+	last := v.Retries.LastAttempt(TaskRelink)
+	prepared := isPreparedForUpgrade(v) && s.Data == policy.DataReady && !u.Cleanup
 	hopeless := !prepared || last.Permanent
 	// Repeated failures lead to a clone only if the leader is found healthy right after one. Otherwise they may stem from
 	// the leader's absence, and a standby that could be relinked would be cloned without need.
 	sinceFailure := v.Now - last.At
-	keepsFailing := last.Failures >= maxRelinkFailures && sinceFailure < maxPeerAge
+	keepsFailing := last.Failures >= maxRelinkFailures && sinceFailure < policy.MaxPeerAge
 	if hopeless || keepsFailing {
 		if hopeless {
-			sinceFailure = maxPeerAge
+			sinceFailure = policy.MaxPeerAge
 		}
 		if d, ok := cloneNewVersion(v, last.Failed, sinceFailure); ok {
 			return d
@@ -257,45 +254,45 @@ func decideOnOldVersion(v View, c Config) Decision {
 		d = upgradeDecision("relinking to the new version, with the catalogs of %s", u.Leader)
 	}
 	hasNewLeader := v.Lease.EpochAge < v.Now-last.At // The failure may have been due to the previous one.
-	if timeUntilRetry(v, TaskRelink) == 0 || hasNewLeader {
-		d.Actions = []Action{Relink{Member: u.Leader}}
+	if policy.TimeUntilRetry(v.View, TaskRelink) == 0 || hasNewLeader {
+		d.Actions = []policy.Action{Relink{Member: u.Leader}}
 	}
 	return d
 }
 
 // needsRecoveryBeforeUpgrade reports whether a stopped standby has crashed, and this agent has not tried to recover it
 // yet. Only pg_control of a clean shutdown shows whether it has the old primary's shutdown checkpoint.
-func needsRecoveryBeforeUpgrade(v View) bool {
+func needsRecoveryBeforeUpgrade(v view) bool {
 	s := v.Server
-	ranTaskSinceCommit := v.LastTask.Kind != TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor
-	tried := ranTaskSinceCommit || v.Retries.lastAttempt(TaskRelink).Failed != ""
+	ranTaskSinceCommit := v.LastTask.Kind != policy.TaskNone && v.LastTask.Ago <= v.Upgrade.StateFor
+	tried := ranTaskSinceCommit || v.Retries.LastAttempt(TaskRelink).Failed != ""
 	involved := v.Upgrade.Phase == UpgradePrepared || v.Cluster.Upgrade.KeepsOnOldVersion(v.Self.Name)
-	isCrashedStandby := s.Data == DataReady && !s.CleanStop && !s.WasPrimary
+	isCrashedStandby := s.Data == policy.DataReady && !s.CleanStop && !s.WasPrimary
 	return isCrashedStandby && involved && !tried
 }
 
 // stopOldVersionAfterReplay stops a running standby once it has replayed the WAL that it has. If it stopped before the
 // old primary's shutdown checkpoint, its files would differ from those that were upgraded, and it would have to be cloned.
-func stopOldVersionAfterReplay(v View) Decision {
+func stopOldVersionAfterReplay(v view) policy.Decision {
 	s := v.Server
 	pending := s.Replayed <= v.Cluster.Upgrade.Checkpoint.LSN && (s.ReplayingLocalWAL || s.Branch.End.LSN > s.Replayed)
 	isReplaying := s.Starting || s.Responsive && pending
 	if isReplaying && v.Upgrade.StateFor < finalReplayTimeout {
 		d := upgradeDecision("the cluster has been upgraded; waiting for PostgreSQL to replay the last WAL of the old version")
-		d.Wake = leaderlessCycleInterval / 5
+		d.Wake = policy.LeaderlessCycleInterval / 5
 		return d
 	}
-	return startTaskUnlessBackingOff(v, TaskStop, upgradeDecision("the cluster has been upgraded; stopping the old version"), Stop{})
+	return policy.StartTaskUnlessBackingOff(v.View, policy.TaskStop, upgradeDecision("the cluster has been upgraded; stopping the old version"), policy.Stop{})
 }
 
 // keepOldVersionData returns a decision without actions for a member that is still on the old version. If the cluster
 // has no leader, the remedy for that replaces detail.
-func keepOldVersionData(v View, detail string) Decision {
+func keepOldVersionData(v view, detail string) policy.Decision {
 	if v.Cluster.Leader.Name == "" {
 		detail = "the cluster has been upgraded, and this node cannot be promoted because it has the old version; " +
 			UpgradeOutageRemedy(v.Cluster)
 	}
-	return Decision{Reason: ReasonOldVersion, Detail: detail, Wake: 2 * leaderlessCycleInterval}
+	return policy.Decision{Reason: policy.ReasonOldVersion, Detail: detail, Wake: 2 * policy.LeaderlessCycleInterval}
 }
 
 // UpgradeOutageRemedy says what to do if a cluster has no leader after the commit point of an upgrade.
@@ -317,8 +314,8 @@ func UpgradeOutageRemedy(c cluster.Cluster) string {
 
 // cloneNewVersion gives up the old data directory, but only while a primary of the new version responds. Until then, the
 // old data may be the last copy (invariant I16).
-func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Decision, bool) {
-	leader, ok := peerByName(v, v.Cluster.Leader.Name)
+func cloneNewVersion(v view, relinkError string, maxPollAge time.Duration) (policy.Decision, bool) {
+	leader, ok := policy.PeerByName(v.View, v.Cluster.Leader.Name)
 	d := upgradeDecision("this node cannot be relinked and will be cloned")
 	if relinkError != "" {
 		d.Detail += ": " + relinkError
@@ -329,15 +326,15 @@ func cloneNewVersion(v View, relinkError string, maxPollAge time.Duration) (Deci
 	case !leader.Polled || leader.Age > maxPollAge:
 		d.PollPeers = true
 		return d, true
-	case !leader.Reachable || !leader.runsPrimary():
+	case !leader.Reachable || !leader.RunsPrimary():
 		return d, false
 	}
-	return startTaskUnlessBackingOff(v, TaskSwitchVersion, d, SwitchVersion{ForClone: true}), true
+	return policy.StartTaskUnlessBackingOff(v.View, TaskSwitchVersion, d, SwitchVersion{ForClone: true}), true
 }
 
 // acquireLeaseToRevertUpgrade makes this node the leader of the old version again, at an operator's request. The lease
 // excludes a primary of the new version as it does any other.
-func acquireLeaseToRevertUpgrade(v View, c Config) Decision {
-	return decideAcquisition(v, c, candidacy{acquire: Acquire{RevertUpgrade: true},
-		detail: "returning to the old version as requested; every commit since the upgrade is lost"})
+func acquireLeaseToRevertUpgrade(v view, c policy.Config) policy.Decision {
+	return policy.AcquireUncontested(v.View, c, policy.Acquire{RevertUpgrade: true},
+		"returning to the old version as requested; every commit since the upgrade is lost")
 }

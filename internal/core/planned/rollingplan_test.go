@@ -1,4 +1,4 @@
-package policy
+package planned
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -81,21 +82,21 @@ func TestSwitchoverToOnlySynchronousStandby(t *testing.T) {
 
 func TestMemberInItsRestartStep(t *testing.T) {
 	for name, tc := range map[string]struct {
-		change func(*View)
-		want   Action
+		change func(*view)
+		want   policy.Action
 	}{
-		"healthy":              {func(*View) {}, Prepare{}},
-		"new settings failed":  {func(v *View) { v.RollingRestart.FellBack = true }, Refuse{}},
-		"switchover requested": {func(v *View) { v.Cluster.Failover.Leader = "a" }, nil},
-		"upstream lost":        {func(v *View) { v.Server.Streaming = false }, nil},
+		"healthy":              {func(*view) {}, policy.Prepare{}},
+		"new settings failed":  {func(v *view) { v.RollingRestart.FellBack = true }, policy.Refuse{}},
+		"switchover requested": {func(v *view) { v.Cluster.Failover.Leader = "a" }, nil},
+		"upstream lost":        {func(v *view) { v.Server.Streaming = false }, nil},
 	} {
-		v := View{Self: Self{Name: "b"}, Cluster: clusterOf("{}", "", "", ""),
-			Server: Server{Process: ProcessRunning, Role: RoleReplica, Responsive: true, Streaming: true}}
+		v := view{View: policy.View{Self: policy.Self{Name: "b"}, Cluster: clusterOf("{}", "", "", ""),
+			Server: policy.Server{Process: policy.ProcessRunning, Role: policy.RoleReplica, Responsive: true, Streaming: true}}}
 		v.Cluster.RollingRestart = cluster.RollingRestart{Operation: cluster.Operation{State: cluster.OperationRunning}, Members: []string{"a", "b", "c"},
 			Step: cluster.RestartStep{Member: "b", Method: cluster.RestartStandby, Leader: "a"}}
 		tc.change(&v)
-		var got Action
-		if d := addRollingRestartActions(v, Config{}, Decision{Service: ServiceReplica}); len(d.Actions) > 0 {
+		var got policy.Action
+		if d := addRollingRestartActions(v, policy.Config{}, policy.Decision{Service: policy.ServiceReplica}); len(d.Actions) > 0 {
 			got = d.Actions[0]
 		}
 		require.IsType(t, tc.want, got, name)

@@ -1,11 +1,10 @@
-package policy
+package planned
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/core/ancestry"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -64,8 +63,8 @@ const (
 
 // Tasks of a restore in place. Each is started by the action of the same name.
 const (
-	TaskEndBranch   TaskKind = "end branch"
-	TaskInstallCopy TaskKind = "install copy"
+	TaskEndBranch   policy.TaskKind = "end branch"
+	TaskInstallCopy policy.TaskKind = "install copy"
 )
 
 // Actions of a restore in place.
@@ -82,10 +81,8 @@ type (
 	InstallCopy struct{}
 )
 
-func (WriteRestore) action()  {}
-func (CommitRestore) action() {}
-func (EndBranch) action()     {}
-func (InstallCopy) action()   {}
+// RenewsLease implements policy.RenewingAction.
+func (CommitRestore) RenewsLease() {}
 
 func (a WriteRestore) String() string { return "record restore as " + string(a.Record.State) }
 func (CommitRestore) String() string  { return "commit restore" }
@@ -97,70 +94,72 @@ const maxInstallFailures = 3
 
 // decideRestoreInPlace decides during the cutover, and while the local copy awaits its installation. No task is running.
 // It returns false if the usual rules apply.
-func decideRestoreInPlace(v View, c Config) (Decision, bool) {
+func decideRestoreInPlace(v view, c policy.Config) (policy.Decision, bool) {
 	r := v.Cluster.Restore
 	switch {
 	case v.Restore.Busy:
 		return restoreDecision("waiting for an interrupted step of the restore to end"), true
 	case mustInstallCopy(v) && !givesUpInstalling(v):
 		return installCopy(v), true
-	case v.Store.isReachable() && r.State == cluster.RestoreCutover && r.Leader == v.Self.Name:
+	case v.Store.IsReachable() && r.State == cluster.RestoreCutover && r.Leader == v.Self.Name:
 		// No rule starts a primary while the DCS is unreachable. So the old one stays down until the record has left this
 		// state, after which a commit that is still in flight fails.
 		return commitOrFailRestore(v, c), true
 	}
-	return Decision{}, false
+	return policy.Decision{}, false
 }
 
-func restoreDecision(format string, args ...any) Decision {
-	return Decision{Reason: ReasonRestoring, Detail: fmt.Sprintf(format, args...), Wake: leaderlessCycleInterval,
-		isRestoreStep: true}
+func restoreDecision(format string, args ...any) policy.Decision {
+	return policy.Decision{Reason: policy.ReasonRestoring, Detail: fmt.Sprintf(format, args...), Wake: policy.LeaderlessCycleInterval,
+		PlannedStep: stepOfRestore}
 }
 
 // commitOrFailRestore commits or fails the restore, once EndBranch has ended for any reason.
-func commitOrFailRestore(v View, c Config) Decision {
+func commitOrFailRestore(v view, c policy.Config) policy.Decision {
 	r, s := v.Cluster.Restore, v.Server
 	why := whyRestoreCannotCommit(v, c)
 	switch {
 	case why != "":
-	case v.LastTask.failed(TaskEndBranch):
+	case v.LastTask.HasFailed(TaskEndBranch):
 		why = v.LastTask.Failed
-	case !v.LastTask.succeeded(TaskEndBranch) || !isReadyForCutover(v):
+	case !v.LastTask.HasSucceeded(TaskEndBranch) || !isReadyForCutover(v):
 		why = "the cutover on " + r.Leader + " was interrupted"
-	case s.Process == ProcessUnknown || v.Lease.Verdict != OwnershipHeld:
+	case s.Process == policy.ProcessUnknown || v.Lease.Verdict != policy.OwnershipHeld:
 		return restoreDecision("waiting for the guard process and the lease before committing the restore")
-	case s.Process != ProcessNone || !s.CleanStop: // Its new commits would not be in the archive.
+	case s.Process != policy.ProcessNone || !s.CleanStop: // Its new commits would not be in the archive.
 		why = "PostgreSQL on " + r.Leader + " was started during the cutover"
 	default:
 		r.State, r.Fork = cluster.RestoreCommitted, v.Restore.Fork
 		d := restoreDecision("the last WAL is archived; committing the restore to %s", r.Target)
-		d.Actions = []Action{CommitRestore{r}}
+		d.Actions = []policy.Action{CommitRestore{r}}
 		return d
 	}
 	d := restoreDecision("abandoning the restore: %s", why)
-	d.Actions = []Action{WriteRestore{r.Fail(why)}}
+	d.Actions = []policy.Action{WriteRestore{r.Fail(why)}}
 	return d
 }
 
 // isReadyForCutover reports whether an operator has confirmed the restore in the record, and this node's copy is on a
 // timeline that follows the one that is abandoned.
-func isReadyForCutover(v View) bool {
+func isReadyForCutover(v view) bool {
 	local := v.Restore
 	isForked := local.Phase == RestoreForked && local.ID == v.Cluster.Restore.ID
-	timelinesMatch := localTimeline(v) == local.Request.Timeline && local.Fork.Timeline > localTimeline(v)
+	timelinesMatch := policy.LocalTimeline(v.View) == local.Request.Timeline && local.Fork.Timeline > policy.LocalTimeline(v.View)
 	return isRestoreConfirmed(v) && isForked && timelinesMatch
 }
 
-func isRestoreAuthorized(v View) bool {
+func isRestoreAuthorized(v view) bool {
 	return v.Restore.Request.ID != "" && v.Restore.Request.ID == v.Cluster.Restore.ID
 }
 
-func isRestoreConfirmed(v View) bool { return isRestoreAuthorized(v) && v.Restore.Request.Confirmed }
+func isRestoreConfirmed(v view) bool {
+	return isRestoreAuthorized(v) && v.Restore.Request.Confirmed
+}
 
 // whyRestoreCannotCommit returns why a restore before its commit point must be abandoned, or "". This node is the restore's
 // leader or holds the lease.
-func whyRestoreCannotCommit(v View, c Config) string {
-	r, timeline := v.Cluster.Restore, localTimeline(v)
+func whyRestoreCannotCommit(v view, c policy.Config) string {
+	r, timeline := v.Cluster.Restore, policy.LocalTimeline(v.View)
 	switch {
 	case r.Leader != v.Self.Name || !v.Lease.Open || v.Lease.Epoch != r.Epoch:
 		return r.Leader + " lost or released the lease before the restore was committed"
@@ -172,57 +171,42 @@ func whyRestoreCannotCommit(v View, c Config) string {
 	return WhyNotRestorable(v.Cluster, c.Dynamic)
 }
 
-// latestRestore returns the promotion of the latest restore in place in the cluster's lineage, or the zero value.
-func latestRestore(v View) cluster.Promotion {
-	meta := v.Lease.Metadata
-	if !meta.Promotion.IsRestore() && !slices.ContainsFunc(meta.Promotions, cluster.Promotion.IsRestore) {
-		return cluster.Promotion{}
-	}
-	return ancestry.LatestRestore(ancestry.Lineage(meta))
-}
-
-// predatesRestore reports whether WAL with the given promotions lacks the cluster's latest restore in place.
-func predatesRestore(v View, promotions []cluster.Promotion) bool {
-	restore := latestRestore(v)
-	return restore.ID != "" && !ancestry.HasPromotion(promotions, restore.ID)
-}
-
 // isCopyNeeded reports whether the local copy has the cluster's timeline, and the data directory is not known to have it.
-func isCopyNeeded(v View) bool {
+func isCopyNeeded(v view) bool {
 	local := v.Restore
 	isInstallable := local.Phase == RestoreForked || local.Phase == RestoreInstalling
-	isInPlace := v.Server.Data == DataReady && !predatesRestore(v, v.Server.Branch.Promotions)
-	return isInstallable && local.Fork.ID == latestRestore(v).ID && !isInPlace
+	isInPlace := v.Server.Data == policy.DataReady && !policy.PredatesRestore(v.View, v.Server.Branch.Promotions)
+	return isInstallable && local.Fork.ID == policy.LatestRestore(v.View).ID && !isInPlace
 }
 
 // mustInstallCopy reports whether the local copy is to replace the data directory now.
 //
 // Safety: the copy ends where its timeline begins. It must never replace data that has reached that timeline by a rewind or
 // a clone, and may have acknowledged commits there. So the data must be known to predate the restore, or be in pieces.
-func mustInstallCopy(v View) bool {
+func mustInstallCopy(v view) bool {
 	s := v.Server
-	if v.Restore.Phase == RestoreInstalling && s.Data == DataInterrupted {
+	if v.Restore.Phase == RestoreInstalling && s.Data == policy.DataInterrupted {
 		return true
 	}
-	return isCopyNeeded(v) && s.Data == DataReady && s.Branch.History.Known() && !s.mayAcceptWrites()
+	return isCopyNeeded(v) && s.Data == policy.DataReady && s.Branch.History.Known() && !s.MayAcceptWrites()
 }
 
 // givesUpInstalling reports whether the installation keeps failing, and the usual rules can do better. They make a leader
 // release the lease, and another member rewind or clone. While the cluster has no leader, this copy may be the last one.
-func givesUpInstalling(v View) bool {
-	failures := v.Retries.lastAttempt(TaskInstallCopy).Failures
-	hasAlternative := v.Lease.Open || v.Lease.Unreleased || v.hasOtherLeader() && !v.Lease.mayAcquire()
+func givesUpInstalling(v view) bool {
+	failures := v.Retries.LastAttempt(TaskInstallCopy).Failures
+	hasAlternative := v.Lease.Open || v.Lease.Unreleased || v.HasOtherLeader() && !v.Lease.MayAcquire()
 	return failures >= maxInstallFailures && hasAlternative || failures > 0 && v.Stopping
 }
 
-func installCopy(v View) Decision {
+func installCopy(v view) policy.Decision {
 	d := restoreDecision("the cluster was restored in place; installing the restored copy")
 	switch v.Server.Process {
-	case ProcessUnknown:
+	case policy.ProcessUnknown:
 		d.Detail += "; the guard process is not responding"
 		return d
-	case ProcessForeign:
-		return startTaskUnlessBackingOff(v, TaskStop, d, Stop{})
+	case policy.ProcessForeign:
+		return policy.StartTaskUnlessBackingOff(v.View, policy.TaskStop, d, policy.Stop{})
 	}
-	return startTaskUnlessBackingOff(v, TaskInstallCopy, d, InstallCopy{})
+	return policy.StartTaskUnlessBackingOff(v.View, TaskInstallCopy, d, InstallCopy{})
 }

@@ -1,10 +1,11 @@
-package policy
+package planned
 
 import (
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -39,9 +40,6 @@ type StartUpgradeJob struct{ Kind UpgradeJobKind }
 // CancelUpgradeJob cancels the running job. It may follow a long-running action.
 type CancelUpgradeJob struct{}
 
-func (StartUpgradeJob) action()  {}
-func (CancelUpgradeJob) action() {}
-
 func (a StartUpgradeJob) String() string { return "start upgrade job " + string(a.Kind) }
 func (CancelUpgradeJob) String() string  { return "cancel upgrade job" }
 
@@ -58,22 +56,22 @@ const (
 
 // addOnlineUpgradeSteps adds to any decision the steps of an upgrade that leave PostgreSQL to the usual rules. Without an
 // upgrade record and without leftovers of an upgrade, it returns d unchanged.
-func addOnlineUpgradeSteps(v View, c Config, d Decision) Decision {
+func addOnlineUpgradeSteps(v view, c policy.Config, d policy.Decision) policy.Decision {
 	u := v.Cluster.Upgrade
 	isInvolved := u.Present || v.Upgrade.Phase != UpgradeNone
-	if !isInvolved || !v.Store.isReachable() {
+	if !isInvolved || !v.Store.IsReachable() {
 		return d
 	}
 	if v.Task.Kind == TaskUpgradePrimary {
 		return cancelCutoverIfUncommittable(v, c, d)
 	}
 	if v.Task.Kind == TaskRelink && (v.Stopping || !u.Committed()) {
-		d.Actions = append(d.Actions, CancelTask{Why: "the standby is no longer to be relinked"})
+		d.Actions = append(d.Actions, policy.CancelTask{Why: "the standby is no longer to be relinked"})
 	}
-	if d.isUpgradeStep || v.Upgrade.Busy {
+	if d.PlannedStep == stepOfUpgrade || v.Upgrade.Busy {
 		return d
 	}
-	if v.Lease.isHeldByThisNode() && !slices.ContainsFunc(d.Actions, endsEpoch) {
+	if v.Lease.IsHeldByThisNode() && !slices.ContainsFunc(d.Actions, endsEpoch) {
 		d = advanceUpgrade(v, c, d)
 	}
 	if a := nextUpgradeJob(v); a != nil && !v.Stopping {
@@ -83,28 +81,28 @@ func addOnlineUpgradeSteps(v View, c Config, d Decision) Decision {
 }
 
 // endsEpoch reports whether an action ends this node's term as the leader.
-func endsEpoch(a Action) bool {
+func endsEpoch(a policy.Action) bool {
 	switch a.(type) {
-	case Fence, Release, Demote:
+	case policy.Fence, policy.Release, policy.Demote:
 		return true
 	}
 	return false
 }
 
 // cancelCutoverIfUncommittable cancels a cutover that can no longer be committed, so that the outage ends early.
-func cancelCutoverIfUncommittable(v View, c Config, d Decision) Decision {
+func cancelCutoverIfUncommittable(v view, c policy.Config, d policy.Decision) policy.Decision {
 	why := whyUpgradeCannotCommit(v, c)
 	if v.Cluster.Upgrade.State != cluster.UpgradeCutover {
 		why = "the upgrade was canceled"
 	}
-	if why != "" && d.awaitsTask { // A fence replaces the task anyway.
-		d.Actions = append(d.Actions, CancelTask{Why: why})
+	if why != "" && d.AwaitsTask { // A fence replaces the task anyway.
+		d.Actions = append(d.Actions, policy.CancelTask{Why: why})
 	}
 	return d
 }
 
 // advanceUpgrade moves the upgrade record to its next state. This node holds the lease.
-func advanceUpgrade(v View, c Config, d Decision) Decision {
+func advanceUpgrade(v view, c policy.Config, d policy.Decision) policy.Decision {
 	u := v.Cluster.Upgrade
 	if u.Cancelable() {
 		if why := whyUpgradeCannotCommit(v, c); why != "" {
@@ -112,23 +110,23 @@ func advanceUpgrade(v View, c Config, d Decision) Decision {
 			return d
 		}
 	}
-	if isIdlePrimary := d.Service.isPrimary() && len(d.Actions) == 0; !isIdlePrimary {
+	if isIdlePrimary := d.Service.IsPrimary() && len(d.Actions) == 0; !isIdlePrimary {
 		return d
 	}
 	switch {
 	case u.RevertTo != "" && u.Committed(): // An upgraded member has returned in time.
 		u.RevertTo = ""
-		d.Actions = []Action{WriteUpgrade{u}}
+		d.Actions = []policy.Action{WriteUpgrade{u}}
 	case u.State == cluster.UpgradePreflight && v.Preparation.Request == "":
-		d.Actions, d.Wake = evaluateUpgradePreflight(v), leaderlessCycleInterval
-	case u.State == cluster.UpgradeCommitted && v.Server.Role == RolePrimary:
-		d.Actions, d.Wake = finishUpgrade(v), 2*leaderlessCycleInterval
+		d.Actions, d.Wake = evaluateUpgradePreflight(v), policy.LeaderlessCycleInterval
+	case u.State == cluster.UpgradeCommitted && v.Server.Role == policy.RolePrimary:
+		d.Actions, d.Wake = finishUpgrade(v), 2*policy.LeaderlessCycleInterval
 	}
 	return d
 }
 
 // evaluateUpgradePreflight collects the results of all members, and begins the cutover if all are ready.
-func evaluateUpgradePreflight(v View) []Action {
+func evaluateUpgradePreflight(v view) []policy.Action {
 	u := v.Cluster.Upgrade
 	var blockers []string
 	for _, name := range u.Members {
@@ -154,19 +152,19 @@ func evaluateUpgradePreflight(v View) []Action {
 	job, ran := latestUpgradeJob(v, JobCheckpoint)
 	switch {
 	case len(blockers) > 0:
-		return []Action{WriteUpgrade{u.Fail(blockers...)}}
+		return []policy.Action{WriteUpgrade{u.Fail(blockers...)}}
 	case u.DryRun:
 		u.State = cluster.UpgradeChecked
-		return []Action{WriteUpgrade{u}}
+		return []policy.Action{WriteUpgrade{u}}
 	case v.Upgrade.Job.Running || v.Upgrade.Checked != u.ID: // The member key can stem from an earlier agent.
 		return nil
 	case ran && job.Failed != "":
-		return []Action{WriteUpgrade{u.Fail(job.Failed)}}
-	case !ran || job.Ago > preparationValidity:
-		return []Action{StartUpgradeJob{JobCheckpoint}}
+		return []policy.Action{WriteUpgrade{u.Fail(job.Failed)}}
+	case !ran || job.Ago > policy.PreparationValidity:
+		return []policy.Action{StartUpgradeJob{JobCheckpoint}}
 	}
 	u.State = cluster.UpgradeCutover
-	return []Action{WriteUpgrade{u}, UpgradePrimary{}}
+	return []policy.Action{WriteUpgrade{u}, UpgradePrimary{}}
 }
 
 // describeChecksumMismatches names the standbys whose files the upgraded primary's pg_control would not describe.
@@ -188,7 +186,7 @@ func prefixWithMemberName(name string, sentences []string) (named []string) {
 }
 
 // finishUpgrade runs JobFinish, and ends the upgrade once every member that is present has followed or has had ample time.
-func finishUpgrade(v View) []Action {
+func finishUpgrade(v view) []policy.Action {
 	u := v.Cluster.Upgrade
 	job, ran := latestUpgradeJob(v, JobFinish)
 	retry := job.Failed != "" && job.Failures < maxFinishFailures
@@ -198,11 +196,11 @@ func finishUpgrade(v View) []Action {
 		isFollowing := m.Upgrade.ID == u.ID && !hasFollowed
 		return isFollowing || starting
 	}
-	retryIsDue := retry && !job.Running && job.Ago >= backoff(job.Failures+1)
+	retryIsDue := retry && !job.Running && job.Ago >= policy.Backoff(job.Failures+1)
 	awaitsMembers := slices.ContainsFunc(v.Cluster.Members, pending) && job.Ago < followTimeout
 	switch {
 	case !ran || retryIsDue:
-		return []Action{StartUpgradeJob{JobFinish}}
+		return []policy.Action{StartUpgradeJob{JobFinish}}
 	case job.Running || retry || awaitsMembers:
 		return nil
 	}
@@ -216,11 +214,11 @@ func finishUpgrade(v View) []Action {
 		u.Warnings = append(u.Warnings, fmt.Sprintf("the steps after the upgrade failed (%s); run vacuumdb --all "+
 			"--analyze-in-stages, update the extensions and upgrade the backup configuration manually", job.Failed))
 	}
-	return []Action{WriteUpgrade{u}}
+	return []policy.Action{WriteUpgrade{u}}
 }
 
 // latestUpgradeJob returns the latest job if it is of the given kind and belongs to the current upgrade record.
-func latestUpgradeJob(v View, kind UpgradeJobKind) (UpgradeJob, bool) {
+func latestUpgradeJob(v view, kind UpgradeJobKind) (UpgradeJob, bool) {
 	if job := v.Upgrade.Job; job.Kind == kind && job.ID == v.Cluster.Upgrade.ID {
 		return job, true
 	}
@@ -228,9 +226,9 @@ func latestUpgradeJob(v View, kind UpgradeJobKind) (UpgradeJob, bool) {
 }
 
 // nextUpgradeJob returns the action for the job that any member needs next, or nil.
-func nextUpgradeJob(v View) Action {
+func nextUpgradeJob(v view) policy.Action {
 	u, local, s := v.Cluster.Upgrade, v.Upgrade, v.Server
-	start := func(kind UpgradeJobKind) Action {
+	start := func(kind UpgradeJobKind) policy.Action {
 		if job, ran := latestUpgradeJob(v, kind); local.Job.Running || ran && job.Ago < jobRepeatInterval {
 			return nil
 		}
@@ -239,7 +237,7 @@ func nextUpgradeJob(v View) Action {
 	beforeCommit := local.Job.Kind == JobPreflight || local.Job.Kind == JobCheckpoint
 	inUse := local.ID == u.ID && (u.Active() || u.Committed())
 	_, checkpointed := latestUpgradeJob(v, JobCheckpoint)
-	primaryHasStopped := u.State == cluster.UpgradeCutover && s.Role == RoleReplica && !s.Streaming
+	primaryHasStopped := u.State == cluster.UpgradeCutover && s.Role == policy.RoleReplica && !s.Streaming
 	runsNewVersion := local.Phase == UpgradeCommitted && s.Responsive && s.SystemID == v.Cluster.Initialize.SystemID
 	switch {
 	case u.State == cluster.UpgradePreflight && local.Checked != u.ID && s.Responsive:

@@ -1,4 +1,4 @@
-package policy
+package recording
 
 import (
 	"encoding/json"
@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/core/planned"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -18,6 +20,11 @@ func full(t *testing.T, v reflect.Value) {
 	switch v.Type() {
 	case reflect.TypeFor[time.Time]():
 		v.Set(reflect.ValueOf(time.Date(2026, 5, 4, 3, 2, 1, 7000, time.UTC)))
+		return
+	case reflect.TypeFor[policy.PlannedOperations]():
+		var operations planned.Operations
+		full(t, reflect.ValueOf(&operations).Elem())
+		v.Set(reflect.ValueOf(operations))
 		return
 	case reflect.TypeFor[error]():
 		v.Set(reflect.ValueOf(errors.New("no")))

@@ -1,4 +1,7 @@
-package policy
+// Package recording encodes the inputs of a decision as JSON, for operators who investigate it and for `pgregent replay`,
+// which repeats it. Everything that a decision depends on survives the round trip. The keys are the Go field names, zero values
+// are omitted, durations use Go syntax, and lists of named entries are written as objects keyed by name.
+package recording
 
 import (
 	"bytes"
@@ -8,9 +11,11 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/core/policy"
 )
 
-// Input is the complete input of Decide, in a form that can be recorded and replayed.
+// Input is the complete input of policy.Decide, in a form that can be recorded and replayed.
 type Input struct {
 	View View
 	// Config is the configuration in effect. It is nil if that equals the one in View.Cluster. The two differ if a
@@ -18,21 +23,21 @@ type Input struct {
 	Config *Config `json:",omitempty"`
 }
 
-// NewInput captures the arguments of a call of Decide, so that the call can be recorded and replayed.
-func NewInput(v View, c Config) Input {
+// NewInput captures the arguments of a call of policy.Decide, so that the call can be recorded and replayed.
+func NewInput(v policy.View, c policy.Config) Input {
 	if reflect.DeepEqual(c.Dynamic, v.Cluster.Config.Dynamic) {
-		return Input{View: v}
+		return Input{View: View(v)}
 	}
-	return Input{v, &c}
+	return Input{View(v), (*Config)(&c)}
 }
 
-// Decide returns the result of Decide for the input.
-func (q Input) Decide() Decision {
-	c := Config{Dynamic: q.View.Cluster.Config.Dynamic}
+// Decide returns the result of policy.Decide for the input.
+func (q Input) Decide() policy.Decision {
+	c := policy.Config{Dynamic: q.View.Cluster.Config.Dynamic}
 	if q.Config != nil {
-		c = *q.Config
+		c = policy.Config(*q.Config)
 	}
-	return Decide(q.View, c)
+	return policy.Decide(policy.View(q.View), c)
 }
 
 // Diff returns the JSON differences between before and q, as used in scenario files. A null removes a value.
@@ -64,18 +69,6 @@ func (q Input) Apply(text string) (next Input, err error) {
 		return next, err
 	}
 	return next, json.Unmarshal(b, &next)
-}
-
-// String returns the reason and the detail, if any, followed by one line per action.
-func (d Decision) String() string {
-	text := string(d.Reason)
-	if d.Detail != "" {
-		text += ": " + d.Detail
-	}
-	for _, a := range d.Actions {
-		text += "\n  " + a.String()
-	}
-	return text
 }
 
 func inputToJSONMap(q Input) (map[string]any, error) {

@@ -1,4 +1,4 @@
-package policy
+package planned
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -42,9 +43,6 @@ type StartRestoreJob struct {
 // CancelRestoreJob cancels the running job. It may follow a long-running action.
 type CancelRestoreJob struct{}
 
-func (StartRestoreJob) action()  {}
-func (CancelRestoreJob) action() {}
-
 func (a StartRestoreJob) String() string { return "start restore job " + string(a.Kind) }
 func (CancelRestoreJob) String() string  { return "cancel restore job" }
 
@@ -60,10 +58,10 @@ const (
 
 // addOnlineRestoreSteps adds to any decision the steps of a restore in place that leave PostgreSQL to the usual rules. Without
 // a restore and without its leftovers, it returns d unchanged.
-func addOnlineRestoreSteps(v View, c Config, d Decision) Decision {
+func addOnlineRestoreSteps(v view, c policy.Config, d policy.Decision) policy.Decision {
 	r, local := v.Cluster.Restore, v.Restore
 	isInvolved := r.Active() || local.Phase != RestoreNone || local.Request.ID != "" || local.Job.Running
-	if !isInvolved || !v.Store.isReachable() {
+	if !isInvolved || !v.Store.IsReachable() {
 		return d
 	}
 	if v.Task.Kind == TaskEndBranch {
@@ -71,29 +69,29 @@ func addOnlineRestoreSteps(v View, c Config, d Decision) Decision {
 		if r.State != cluster.RestoreCutover {
 			why = "the restore was canceled"
 		}
-		if why != "" && d.awaitsTask { // A fence replaces the task anyway.
-			d.Actions = append(d.Actions, CancelTask{Why: why})
+		if why != "" && d.AwaitsTask { // A fence replaces the task anyway.
+			d.Actions = append(d.Actions, policy.CancelTask{Why: why})
 		}
 		return d
 	}
-	if d.isRestoreStep || local.Busy {
+	if d.PlannedStep == stepOfRestore || local.Busy {
 		return d
 	}
-	if v.Lease.isHeldByThisNode() && !slices.ContainsFunc(d.Actions, endsEpoch) {
+	if v.Lease.IsHeldByThisNode() && !slices.ContainsFunc(d.Actions, endsEpoch) {
 		d = advanceRestore(v, c, d)
 	}
-	if a := nextRestoreJob(v); a != nil && !hasAction[WriteRestore](d) && !hasAction[StartRestoreJob](d) {
+	if a := nextRestoreJob(v); a != nil && !policy.HasAction[WriteRestore](d) && !policy.HasAction[StartRestoreJob](d) {
 		d.Actions = append(d.Actions, a)
 	}
 	awaitsOperator := r.State == cluster.RestoreStaging && (local.Staged || local.Failed != "")
 	if r.Active() && !awaitsOperator {
-		d.Wake = minWakeInterval(d.Wake, restoreCycleInterval)
+		d.Wake = policy.MinWakeInterval(d.Wake, restoreCycleInterval)
 	}
 	return d
 }
 
 // advanceRestore moves the restore record to its next state. This node holds the lease.
-func advanceRestore(v View, c Config, d Decision) Decision {
+func advanceRestore(v view, c policy.Config, d policy.Decision) policy.Decision {
 	r := v.Cluster.Restore
 	if r.Cancelable() {
 		if why := whyRestoreFailed(v, c); why != "" {
@@ -101,21 +99,21 @@ func advanceRestore(v View, c Config, d Decision) Decision {
 			return d
 		}
 	}
-	if isIdlePrimary := d.Service.isPrimary() && len(d.Actions) == 0; !isIdlePrimary {
+	if isIdlePrimary := d.Service.IsPrimary() && len(d.Actions) == 0; !isIdlePrimary {
 		return d
 	}
 	switch {
 	case r.State == cluster.RestoreConfirmed && v.Preparation.Request == "":
 		d.Actions = beginCutoverWhenReady(v)
-	case r.State == cluster.RestoreCommitted && v.Server.Role == RolePrimary && !awaitsRestoredStandbys(v):
+	case r.State == cluster.RestoreCommitted && v.Server.Role == policy.RolePrimary && !awaitsRestoredStandbys(v):
 		r.State = cluster.OperationDone
-		d.Actions = []Action{WriteRestore{r}}
+		d.Actions = []policy.Action{WriteRestore{r}}
 	}
 	return d
 }
 
 // whyRestoreFailed returns why a restore before its cutover must be abandoned, or "". This node holds the lease.
-func whyRestoreFailed(v View, c Config) string {
+func whyRestoreFailed(v view, c policy.Config) string {
 	r, local := v.Cluster.Restore, v.Restore
 	isAuthorized := isRestoreConfirmed(v) || r.State == cluster.RestoreStaging && isRestoreAuthorized(v)
 	switch why := whyRestoreCannotCommit(v, c); {
@@ -132,17 +130,17 @@ func whyRestoreFailed(v View, c Config) string {
 }
 
 // beginCutoverWhenReady publishes the leader's fork, waits for the other members' copies, and then begins the cutover.
-func beginCutoverWhenReady(v View) []Action {
+func beginCutoverWhenReady(v view) []policy.Action {
 	r, local := v.Cluster.Restore, v.Restore
 	if local.Job.Running || !isReadyForCutover(v) {
 		return nil
 	}
 	if r.Fork != local.Fork {
 		if !hasJustRun(v, JobFork, r.ID) { // An earlier agent may have died before it offered the WAL.
-			return []Action{StartRestoreJob{JobFork, r.ID}}
+			return []policy.Action{StartRestoreJob{JobFork, r.ID}}
 		}
 		r.Fork = local.Fork
-		return []Action{WriteRestore{r}}
+		return []policy.Action{WriteRestore{r}}
 	}
 	var forked []string
 	for _, m := range v.Cluster.Members {
@@ -154,13 +152,13 @@ func beginCutoverWhenReady(v View) []Action {
 		}
 	}
 	if why := WhyTooFewCopies(v.Cluster, forked); why != "" {
-		return []Action{WriteRestore{r.Fail(why)}}
+		return []policy.Action{WriteRestore{r.Fail(why)}}
 	}
 	if !hasJustRun(v, JobFlush, r.ID) {
-		return []Action{StartRestoreJob{JobFlush, r.ID}}
+		return []policy.Action{StartRestoreJob{JobFlush, r.ID}}
 	}
 	r.State = cluster.RestoreCutover
-	return []Action{WriteRestore{r}, EndBranch{}}
+	return []policy.Action{WriteRestore{r}, EndBranch{}}
 }
 
 // WhyTooFewCopies returns why commits would block after a restore in place for which only the named members have a copy, or
@@ -187,24 +185,24 @@ func WhyTooFewCopies(c cluster.Cluster, members []string) string {
 
 // awaitsRestoredStandbys reports whether a member that has a copy does not stream from the new timeline yet, and has not had
 // ample time. The members keep their old data until then.
-func awaitsRestoredStandbys(v View) bool {
+func awaitsRestoredStandbys(v view) bool {
 	r := v.Cluster.Restore
 	return v.Restore.StateFor < followTimeout && slices.ContainsFunc(v.Cluster.Members, func(m cluster.Member) bool {
-		isFollowing := m.Timeline >= r.Fork.Timeline && (isStreaming(m) || m.Tags.NoStream())
+		isFollowing := m.Timeline >= r.Fork.Timeline && (policy.IsStreaming(m) || m.Tags.NoStream())
 		hasCopy := r.Includes(m.Name) && v.Cluster.RestoreStateOf(m) != cluster.MemberFailed
 		return m.Name != v.Self.Name && hasCopy && !isFollowing
 	})
 }
 
 // hasJustRun reports whether the latest job is the given one, and has succeeded recently.
-func hasJustRun(v View, kind RestoreJobKind, id string) bool {
+func hasJustRun(v view, kind RestoreJobKind, id string) bool {
 	job := v.Restore.Job
 	hasSucceeded := !job.Running && job.Failed == ""
 	return job.Kind == kind && job.ID == id && hasSucceeded && job.Ago < jobRepeatInterval
 }
 
 // nextRestoreJob returns the action for the job that any member needs next, or nil.
-func nextRestoreJob(v View) Action {
+func nextRestoreJob(v view) policy.Action {
 	r, local := v.Cluster.Restore, v.Restore
 	if job := local.Job; job.Running {
 		isPreparation := job.Kind != JobRemove && job.Kind != JobWithdraw
@@ -214,7 +212,7 @@ func nextRestoreJob(v View) Action {
 		return nil
 	}
 	next := dueRestoreJob(v)
-	isBackingOff := local.Job.Failed != "" && local.Job.Ago < backoff(local.Job.Failures)
+	isBackingOff := local.Job.Failed != "" && local.Job.Ago < policy.Backoff(local.Job.Failures)
 	if next.Kind == "" || isBackingOff || v.Stopping || hasJustRun(v, next.Kind, next.ID) {
 		return nil
 	}
@@ -222,14 +220,14 @@ func nextRestoreJob(v View) Action {
 }
 
 // takesPartInRestore reports whether this node is to prepare a copy for the restore in the record.
-func takesPartInRestore(v View) bool {
+func takesPartInRestore(v view) bool {
 	r := v.Cluster.Restore
 	isIncluded := r.State == cluster.RestoreStaging || r.Includes(v.Self.Name)
 	return r.Cancelable() && isRestoreAuthorized(v) && isIncluded && v.Restore.Failed == ""
 }
 
 // dueRestoreJob returns the job that the state of the restore calls for, or the zero value.
-func dueRestoreJob(v View) StartRestoreJob {
+func dueRestoreJob(v view) StartRestoreJob {
 	r, local := v.Cluster.Restore, v.Restore
 	isInProgress := func(id string) bool { return r.Active() && r.ID == id }
 	mayBeInstalled := mustInstallCopy(v) || isCopyNeeded(v)
@@ -239,7 +237,7 @@ func dueRestoreJob(v View) StartRestoreJob {
 		if !mayBeInstalled {
 			return StartRestoreJob{JobRemove, local.ID}
 		}
-	case local.Request.ID != "" && !isInProgress(local.Request.ID) && v.Lease.isHeldByThisNode():
+	case local.Request.ID != "" && !isInProgress(local.Request.ID) && v.Lease.IsHeldByThisNode():
 		return StartRestoreJob{JobWithdraw, local.Request.ID}
 	case !takesPartInRestore(v):
 	case r.State == cluster.RestoreStaging && !local.Staged:
