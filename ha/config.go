@@ -139,9 +139,7 @@ type Config struct {
 	// CertificateExpiry maps the names of the program's certificates to their expiry, for the metrics.
 	CertificateExpiry map[string]time.Time
 
-	// Guard and Clock replace the guard process and the system's boot-time clock in tests. Package hatest sets them.
-	// Leave them nil in production.
-	Guard fence.Client
+	// Clock replaces the system's boot-time clock in tests. Package hatest sets it. Leave it nil in production.
 	Clock dcs.Clock
 }
 
@@ -220,7 +218,6 @@ func (c Config) agentConfig() agent.Config {
 		Version:           c.Version,
 		Warnings:          c.Warnings,
 		CertificateExpiry: c.CertificateExpiry,
-		Guard:             c.Guard,
 		Clock:             c.Clock,
 	}
 	if c.OnReload != nil {

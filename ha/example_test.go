@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/postgres"
@@ -31,12 +32,12 @@ func Example() {
 		Scope:    "orders",
 		Store:    memory.NewServer(clock).Open("/service/orders"),
 		Postgres: server,
-		Guard:    fencetest.New(server, clock, "pg1"),
 		Clock:    clock,
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
+	nodeaccess.Agent(node).ReplaceGuard(fencetest.New(server, clock, "pg1"))
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()

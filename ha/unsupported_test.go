@@ -8,12 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
 func TestRealServersNeedLinux(t *testing.T) {
-	_, guardErr := fence.Open(t.Context(), fence.Config{Dir: t.TempDir()})
+	_, guardErr := guardclient.Open(t.Context(), guardclient.Config{Dir: t.TempDir()})
 	_, serverErr := local.Open(local.Config{})
 	for _, err := range []error{guardErr, serverErr} {
 		require.ErrorIs(t, err, errors.ErrUnsupported)

@@ -22,6 +22,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -92,14 +94,14 @@ func requireRemoved(t *testing.T, within time.Duration, why string) {
 
 // startPrimary starts a primary once the previous one's standby.signal is written, and adds the addresses as an agent
 // would.
-func startPrimary(t *testing.T, g *fence.Guard, epoch uint64) (pid int) {
+func startPrimary(t *testing.T, g *guardclient.Guard, epoch uint64) (pid int) {
 	t.Helper()
 	req := sleeper()
 	req.Primary, req.Epoch = true, epoch
 	var err error
 	require.Eventually(t, func() bool {
 		pid, err = g.Start(ctx(t), req)
-		return !errors.Is(err, fence.ErrRunning)
+		return !errors.Is(err, guardapi.ErrRunning)
 	}, 5*time.Second, 5*time.Millisecond)
 	require.NoError(t, err)
 	addAll(t)
@@ -115,15 +117,15 @@ func TestPrivilegedAddresses(t *testing.T) {
 	requireRemoved(t, time.Second, "no server runs")
 
 	startPrimary(t, g, 1)
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Second}))
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Second}))
 	require.True(t, state(t, g).Postmaster.Running)
 	require.Len(t, present(t, virtualAddresses()), 2, "the primary runs")
-	await(t, g, fence.EventFenced)
+	await(t, g, guardapi.EventFenced)
 	requireRemoved(t, time.Second, "the agent is idle")
 
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: 100 * 365 * 24 * time.Hour}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: 100 * 365 * 24 * time.Hour}))
 	startPrimary(t, g, 2)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeKill))
 	requireKept(t, "the agent holds the lease, and may start the server again")
 	pid := startPrimary(t, g, 2)
 	require.NoError(t, g.Close())
@@ -131,7 +133,7 @@ func TestPrivilegedAddresses(t *testing.T) {
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	requireRemoved(t, time.Second, "agent and server have exited")
 
-	next, err := fence.Open(ctx(t), fence.Config{Dir: dir})
+	next, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 	require.NoError(t, err)
 	end(next)
 }
@@ -145,7 +147,7 @@ func TestPrivilegedAddressesInASwitchover(t *testing.T) {
 	requireKept(t, "the next primary may not have them yet")
 	requireRemoved(t, 5*time.Second, "the agent hangs")
 
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
 	startPrimary(t, g, 2)
 	require.NoError(t, g.CloseEpoch(ctx(t), 2))
 	require.Eventually(t, func() bool {
@@ -163,7 +165,7 @@ func TestPrivilegedAddressesInASwitchover(t *testing.T) {
 func TestPrivilegedAddressesOnShutdown(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
 	startPrimary(t, g, 1)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeKill))
 	require.NoError(t, g.Shutdown(ctx(t)))
 	require.Len(t, present(t, virtualAddresses()), 2, "the agent is still running")
 	require.NoError(t, g.Close())
@@ -180,7 +182,7 @@ func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(data, "postmaster.pid"),
 		[]byte(strconv.Itoa(server.Process.Pid)+"\n"), 0o600))
 	addAll(t)
-	g, err := fence.Open(ctx(t), fence.Config{Dir: t.TempDir(),
+	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: t.TempDir(),
 		Options: fence.Options{DataDir: data, Addresses: virtualAddresses()}})
 	require.NoError(t, err)
 	t.Cleanup(func() { end(g) })

@@ -12,37 +12,41 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Two nodes with one data directory would kill each other's server. The second is rejected before it starts a guard,
 // until the first agent or its guard is gone.
 func TestDataDirectoryOfAnotherNode(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
-	at := func() fence.Config { return fence.Config{Dir: t.TempDir(), Options: fence.Options{DataDir: data}} }
-	first, err := fence.Open(ctx(t), at())
+	at := func() guardclient.Config {
+		return guardclient.Config{Dir: t.TempDir(), Options: fence.Options{DataDir: data}}
+	}
+	first, err := guardclient.Open(ctx(t), at())
 	require.NoError(t, err)
 	second, other := at(), at()
 	other.Options.DataDir += "2"
 	began := time.Now()
-	_, err = fence.Open(ctx(t), second)
-	require.ErrorIs(t, err, fence.ErrInUse)
+	_, err = guardclient.Open(ctx(t), second)
+	require.ErrorIs(t, err, guardapi.ErrInUse)
 	require.ErrorContains(t, err, "give each member its own data directory")
 	require.Less(t, time.Since(began), 500*time.Millisecond)
 	left, err := os.ReadDir(second.Dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
-	g, err := fence.Open(ctx(t), other)
+	g, err := guardclient.Open(ctx(t), other)
 	require.NoError(t, err)
 	require.NoError(t, g.Shutdown(ctx(t)))
 	require.NoError(t, g.Close())
 
 	require.NoError(t, syscall.Kill(state(t, first).PID, syscall.SIGKILL))
-	await(t, first, fence.EventGuardLost)
-	g, err = fence.Open(ctx(t), second)
+	await(t, first, guardapi.EventGuardLost)
+	g, err = guardclient.Open(ctx(t), second)
 	require.NoError(t, err)
 	require.NoError(t, first.Close())
-	_, err = fence.Open(ctx(t), at())
-	require.ErrorIs(t, err, fence.ErrInUse, "closing the first connection does not release the second one's claim")
+	_, err = guardclient.Open(ctx(t), at())
+	require.ErrorIs(t, err, guardapi.ErrInUse, "closing the first connection does not release the second one's claim")
 	require.NoError(t, g.Shutdown(ctx(t)))
 	require.NoError(t, g.Close())
 }

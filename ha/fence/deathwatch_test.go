@@ -17,7 +17,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // The death of the postmaster would end the wait of a commit for its standby, and a busy session would read its rows
@@ -27,7 +29,7 @@ func TestCrashRevealsNoWaitingCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newDatabase(t, "synchronous_standby_names=absent", "logging_collector=on")
 			g, _, deadline := openFor(t, d.data, fence.Options{}, time.Hour)
-			require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
+			require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
 			_, err := g.Start(ctx(t), d.start(!promoted, 1))
 			require.NoError(t, err)
 			admin := d.connect("socket")
@@ -74,7 +76,7 @@ func TestOrphansOfFrozenGuard(t *testing.T) {
 	idle := d.connect("tcp")
 	last := d.writer(d.connect("tcp"), short)
 	deadline := dcs.Boottime().Now() + 2*time.Second
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
 	freezeGuardAndKillPostmaster(t, g)
 	_, err := idle.Exec(ctx(t), "select pg_sleep(0.01)")
 	require.NoError(t, err, "the session has not noticed the postmaster's death")
@@ -85,7 +87,7 @@ func TestOrphansOfFrozenGuard(t *testing.T) {
 // In a pause and in asynchronous mode, sessions exit with their postmaster even if the guard is frozen.
 func TestDeathWatchPipeIsReleased(t *testing.T) {
 	now := dcs.Boottime().Now()
-	for name, term := range map[string]fence.Term{
+	for name, term := range map[string]guardapi.Term{
 		"Pause":        {Epoch: 1, Deadline: now + 100*365*24*time.Hour, Synchronous: true},
 		"Asynchronous": {Epoch: 1, Deadline: now + time.Hour},
 	} {
@@ -100,12 +102,12 @@ func TestDeathWatchPipeIsReleased(t *testing.T) {
 }
 
 // startSynchronousPrimary starts a primary whose death watch pipe the guard holds. Its commits wait for no standby.
-func startSynchronousPrimary(t *testing.T) (*database, *fence.Guard) {
+func startSynchronousPrimary(t *testing.T) (*database, *guardclient.Guard) {
 	t.Helper()
 	d := newDatabase(t)
 	t.Cleanup(func() { _ = fence.KillAll(d.data, "") })
 	g, _, deadline := openFor(t, d.data, fence.Options{}, time.Hour)
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline, Synchronous: true}))
 	_, err := g.Start(ctx(t), d.start(true, 1))
 	require.NoError(t, err)
 	d.connect("tcp")
@@ -114,7 +116,7 @@ func startSynchronousPrimary(t *testing.T) (*database, *fence.Guard) {
 }
 
 // freezeGuardAndKillPostmaster returns the guard's process ID when both signals have taken effect.
-func freezeGuardAndKillPostmaster(t *testing.T, g *fence.Guard) int {
+func freezeGuardAndKillPostmaster(t *testing.T, g *guardclient.Guard) int {
 	t.Helper()
 	s := state(t, g)
 	kill(t, s.PID, syscall.SIGSTOP)
@@ -128,7 +130,7 @@ func freezeGuardAndKillPostmaster(t *testing.T, g *fence.Guard) int {
 }
 
 // awaitHeldPipes waits until the guard and the postmaster share n pipes, apart from their standard streams.
-func awaitHeldPipes(t *testing.T, g *fence.Guard, n int) {
+func awaitHeldPipes(t *testing.T, g *guardclient.Guard, n int) {
 	t.Helper()
 	pipes := func(pid int) (all []string) {
 		paths, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // applyEffects performs, in order, the actions that the state machine in package fencerules has requested.
@@ -14,7 +15,7 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
-			if e.Mode == ModeFast {
+			if e.Mode == guardapi.ModeFast {
 				g.requestFastShutdown()
 			} else {
 				g.signalPostmaster(syscall.SIGQUIT)
@@ -48,7 +49,7 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 			g.addressRemoval.epochClosedAt = g.clock.Now()
 		case fencerules.Respond:
 			w := e.To.(deferredRequest)
-			w.conn.sendReply(reply{ID: w.requestID, Proof: e.Proof})
+			w.conn.sendReply(guardapi.Reply{ID: w.requestID, Proof: e.Proof})
 		case fencerules.ReleaseLease:
 			g.startReleaseProgram(e)
 		case fencerules.PushEvent:
@@ -196,7 +197,7 @@ func (g *guard) reapExitedChildren() (none bool) {
 }
 
 func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
-	e := Exit{PID: pid, Code: status.ExitStatus()}
+	e := guardapi.Exit{PID: pid, Code: status.ExitStatus()}
 	if status.Signaled() {
 		e.Signal = int(status.Signal())
 	}

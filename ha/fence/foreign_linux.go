@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // adoptedPostmaster is a postmaster that is not the guard's child: it was started manually, was left by a paused
@@ -24,7 +26,7 @@ type adoptedPostmaster struct {
 // adoptPostmaster takes charge of the postmaster of the data directory.
 func (g *guard) adoptPostmaster(pid int) error {
 	if g.rules.HasLiveProcesses() {
-		return ErrRunning
+		return guardapi.ErrRunning
 	}
 	if found, ok := FindPostmaster(g.dataDir); !ok || found != pid {
 		return fmt.Errorf("process %d is not a postmaster of %q", pid, g.dataDir)

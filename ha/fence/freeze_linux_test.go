@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Freezing stops when the server exits, because the next server may reuse its process ID.
@@ -24,7 +25,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	})
 	g := &guard{clock: dcs.Boottime(), rules: fencerules.New(1)}
 	now := g.clock.Now()
-	require.NoError(t, g.applyEffectsAndPassError(g.rules.OpenEpoch(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
+	require.NoError(t, g.applyEffectsAndPassError(g.rules.OpenEpoch(now, guardapi.Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
 	g.rules.PostmasterStarted(server.Process.Pid, true, 1)
 	g.applyEffects(g.rules.Step(now, 1000))
 	f := g.freezer
@@ -36,7 +37,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 		}
 		return false
 	}, 10*time.Second, time.Millisecond)
-	g.applyEffects(g.rules.PostmasterExited(Exit{PID: server.Process.Pid}))
+	g.applyEffects(g.rules.PostmasterExited(guardapi.Exit{PID: server.Process.Pid}))
 	g.applyEffects(g.rules.SetOrphanCount(g.clock.Now(), 0))
 	require.False(t, f.finishScanAndCheckForMore(), "no further process may be stopped")
 }

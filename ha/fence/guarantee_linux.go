@@ -3,6 +3,8 @@ package fence
 import (
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // updateFencingStatus updates the fields of State that describe the active fencing mechanisms, their guarantee and their
@@ -10,19 +12,19 @@ import (
 func (g *guard) updateFencingStatus() {
 	s, p := &g.state, g.rules.State().Postmaster
 	s.Mechanisms = nil
-	add := func(r Mechanism, active bool) {
+	add := func(r guardapi.Mechanism, active bool) {
 		if active {
 			s.Mechanisms = append(s.Mechanisms, r)
 		}
 	}
 	foreign := p.Running && p.Adopted
 	namespace := g.options.PIDNamespace && !foreign
-	add(MechanismDeadline, !unguarded)
-	add(MechanismKernelTimer, !unguarded && g.kernelTimer.created && !foreign)
-	add(MechanismCgroup, g.cgroup != nil && !foreign)
-	add(MechanismAdmission, g.admission.active())
-	add(MechanismPIDNamespace, namespace)
-	add(MechanismWatchdog, g.watchdog.active())
+	add(guardapi.MechanismDeadline, !unguarded)
+	add(guardapi.MechanismKernelTimer, !unguarded && g.kernelTimer.created && !foreign)
+	add(guardapi.MechanismCgroup, g.cgroup != nil && !foreign)
+	add(guardapi.MechanismAdmission, g.admission.active())
+	add(guardapi.MechanismPIDNamespace, namespace)
+	add(guardapi.MechanismWatchdog, g.watchdog.active())
 	s.Bounded = !unguarded && g.kernelTimer.created && !foreign
 	switch {
 	case unguarded:

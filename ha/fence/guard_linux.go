@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -25,19 +24,27 @@ import (
 	"github.com/pgregent/pgregent/internal/core/fencerules"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
+)
+
+// The guard's own files in its directory.
+const (
+	lockFileName   = "guard.lock"
+	noncesFileName = "guard.nonces"
+	maxNonces      = 32 // in that file
 )
 
 // Main runs the guard and does not return if this process was started as one. Otherwise it returns immediately. Call it
 // first in main, because everything before it also runs in the guard.
 func Main() {
-	mainCalled.Store(true)
-	dir := os.Getenv(guardEnv)
+	guardapi.MainCalled.Store(true)
+	dir := os.Getenv(guardapi.DirEnv)
 	if dir == "" {
 		return
 	}
 	err := lockMainThread()
 	osproc.RestoreName()
-	_ = os.Unsetenv(guardEnv)
+	_ = os.Unsetenv(guardapi.DirEnv)
 	if err == nil {
 		err = runGuard(dir)
 	}
@@ -69,7 +76,7 @@ type guard struct {
 	stateDir             string          // Config.Dir
 	serverLogDone        <-chan struct{} // closed when the server's output has been written; nil before the first start
 	rules                *fencerules.Machine
-	state                State // excludes the fields that the state machine holds; see currentState
+	state                guardapi.State // excludes the fields that the state machine holds; see currentState
 	options              Options
 	problems             mechanismProblems
 	clock                dcs.Clock
@@ -139,7 +146,7 @@ func runGuard(dir string) error {
 	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incomingRequest, 16),
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
-	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
+	g.state = guardapi.State{Version: guardapi.ProtocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
 	// A full disk must not keep the member down. If this guard's ID is not saved, a later guard merely fails to
 	// recognize a paused lease of this one as its own, and does not take it over.
 	if g.state.PreviousNonces, err = appendGuardNonce(dir, g.state.Nonce); err != nil {
@@ -162,7 +169,7 @@ func runGuard(dir string) error {
 	g.loop()
 	g.awaitServerLogFlush()
 	g.cgroup.remove()
-	_ = withSocketPath(dir, os.Remove)
+	_ = guardapi.WithSocketPath(dir, os.Remove)
 	return nil
 }
 
@@ -206,7 +213,7 @@ func bootID() string {
 
 func listenForAgents(dir string) (*net.UnixListener, error) {
 	var l *net.UnixListener
-	err := withSocketPath(dir, func(path string) (err error) {
+	err := guardapi.WithSocketPath(dir, func(path string) (err error) {
 		_ = os.Remove(path) // we hold the lock, so no guard uses it
 		l, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 		if err != nil {
@@ -225,7 +232,7 @@ func (g *guard) acceptAgents(l *net.UnixListener) {
 		if err != nil {
 			return
 		}
-		cred, err := peerCredentials(conn)
+		cred, err := osproc.PeerCredentials(conn)
 		if err != nil || int(cred.Uid) != os.Geteuid() {
 			_ = conn.Close()
 			continue
@@ -234,26 +241,13 @@ func (g *guard) acceptAgents(l *net.UnixListener) {
 	}
 }
 
-func peerCredentials(conn *net.UnixConn) (*unix.Ucred, error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var cred *unix.Ucred
-	var inner error
-	err = raw.Control(func(fd uintptr) {
-		cred, inner = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	})
-	return cred, errors.Join(err, inner)
-}
-
 func (g *guard) readRequests(c *agentConn) {
 	s := bufio.NewScanner(c.conn)
-	s.Buffer(make([]byte, 4096), maxMessageSize)
+	s.Buffer(make([]byte, 4096), guardapi.MaxMessageSize)
 	for s.Scan() {
 		r, err := parseRequest(s.Bytes())
 		if err != nil && r.ID != 0 {
-			c.sendReply(reply{ID: r.ID, Error: err.Error()})
+			c.sendReply(guardapi.Reply{ID: r.ID, Error: err.Error()})
 			continue
 		}
 		if err != nil {
@@ -322,7 +316,7 @@ func (g *guard) exitIfIdle() {
 }
 
 // currentState returns the State sent to the agent.
-func (g *guard) currentState() *State {
+func (g *guard) currentState() *guardapi.State {
 	s, r := g.state, g.rules.State()
 	s.Epoch = r.Epoch
 	s.Open = r.Open
@@ -334,15 +328,15 @@ func (g *guard) currentState() *State {
 	return &s
 }
 
-func (g *guard) pushEvent(e Event) {
+func (g *guard) pushEvent(e guardapi.Event) {
 	if g.agent != nil {
-		g.agent.sendReply(reply{Event: &e})
+		g.agent.sendReply(guardapi.Reply{Event: &e})
 	}
 }
 
 // sendReply never blocks the guard: it disconnects an agent that has let the socket buffer fill up. A write deadline
 // would also expire while the guard itself waits for a CPU, and so disconnect a healthy agent.
-func (c *agentConn) sendReply(r reply) {
+func (c *agentConn) sendReply(r guardapi.Reply) {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return

@@ -3,7 +3,6 @@
 package fence
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -30,8 +29,4 @@ func KillAll(dataDir, program string) error {
 // CheckUsable returns an error that matches [errors.ErrUnsupported].
 func (Watchdog) CheckUsable(ttl, loopWait time.Duration) error {
 	return fmt.Errorf("use a watchdog: %w", osproc.ErrUnsupported)
-}
-
-func lockDataDirForAgent(context.Context, string) (release func(), err error) {
-	return nil, osproc.ErrUnsupported
 }

@@ -22,6 +22,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -33,7 +35,7 @@ const noMainEnv = "PGREGENT_TEST_NO_MAIN"
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(noMainEnv); dir != "" {
-		_, err := fence.Open(context.Background(), fence.Config{Dir: dir})
+		_, err := guardclient.Open(context.Background(), guardclient.Config{Dir: dir})
 		fmt.Println(err)
 		os.Exit(0)
 	}
@@ -61,7 +63,7 @@ func agent(dir string) {
 	if os.Getenv(releaseEnv) != "" {
 		o = releaseOptions(dir)
 	}
-	g, err := fence.Open(ctx, fence.Config{Dir: dir, Options: o})
+	g, err := guardclient.Open(ctx, guardclient.Config{Dir: dir, Options: o})
 	if err != nil {
 		fmt.Println("error", err)
 		os.Exit(1)
@@ -72,23 +74,23 @@ func agent(dir string) {
 			os.Exit(1)
 		}
 	}
-	must(g.OpenEpoch(ctx, fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + 1500*time.Millisecond,
+	must(g.OpenEpoch(ctx, guardapi.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + 1500*time.Millisecond,
 		HeadStart: 300 * time.Millisecond}))
-	_, err = g.Start(ctx, fence.StartRequest{Path: "/bin/sleep", Args: []string{"600"}, Dir: "/", Primary: true,
+	_, err = g.Start(ctx, guardapi.StartRequest{Path: "/bin/sleep", Args: []string{"600"}, Dir: "/", Primary: true,
 		Epoch: 1})
 	must(err)
 	fmt.Println("ready")
 	select {}
 }
 
-func connectOrSpawnGuard(t *testing.T, dir string) *fence.Guard {
+func connectOrSpawnGuard(t *testing.T, dir string) *guardclient.Guard {
 	t.Helper()
-	g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
+	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		_ = g.Stop(c, fence.ModeKill)
+		_ = g.Stop(c, guardapi.ModeKill)
 		_ = g.Shutdown(c)
 		_ = g.Close()
 	})
@@ -101,14 +103,14 @@ func ctx(t *testing.T) context.Context {
 	return c
 }
 
-func state(t *testing.T, g *fence.Guard) fence.State {
+func state(t *testing.T, g *guardclient.Guard) guardapi.State {
 	t.Helper()
 	s, err := g.State(ctx(t))
 	require.NoError(t, err)
 	return s
 }
 
-func await(t *testing.T, g *fence.Guard, kind fence.EventKind) fence.Event {
+func await(t *testing.T, g *guardclient.Guard, kind guardapi.EventKind) guardapi.Event {
 	t.Helper()
 	deadline := time.After(20 * time.Second)
 	for {
@@ -124,24 +126,24 @@ func await(t *testing.T, g *fence.Guard, kind fence.EventKind) fence.Event {
 	}
 }
 
-func sleeper() fence.StartRequest {
-	return fence.StartRequest{Path: "/bin/sleep", Args: []string{"600"}, Dir: "/"}
+func sleeper() guardapi.StartRequest {
+	return guardapi.StartRequest{Path: "/bin/sleep", Args: []string{"600"}, Dir: "/"}
 }
 
 func TestStartStop(t *testing.T) {
 	g := connectOrSpawnGuard(t, t.TempDir())
 	pid, err := g.Start(ctx(t), sleeper())
 	require.NoError(t, err)
-	require.Equal(t, fence.Postmaster{Running: true, PID: pid}, state(t, g).Postmaster)
+	require.Equal(t, guardapi.Postmaster{Running: true, PID: pid}, state(t, g).Postmaster)
 	_, err = g.Start(ctx(t), sleeper())
-	require.ErrorIs(t, err, fence.ErrRunning)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeImmediate))
-	e := await(t, g, fence.EventExit)
+	require.ErrorIs(t, err, guardapi.ErrRunning)
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeImmediate))
+	e := await(t, g, guardapi.EventExit)
 	require.Equal(t, int(syscall.SIGQUIT), e.Signal)
 	require.False(t, state(t, g).Postmaster.Running)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeFast), "stopping without a server succeeds")
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeFast), "stopping without a server succeeds")
 
-	_, err = g.Start(ctx(t), fence.StartRequest{Path: "/no/such/program"})
+	_, err = g.Start(ctx(t), guardapi.StartRequest{Path: "/no/such/program"})
 	require.ErrorContains(t, err, "/no/such/program")
 }
 
@@ -152,39 +154,39 @@ func TestEpochRules(t *testing.T) {
 	primary := sleeper()
 	primary.Primary, primary.Epoch = true, 1
 	_, err := g.Start(ctx(t), primary)
-	require.ErrorIs(t, err, fence.ErrNoEpoch)
+	require.ErrorIs(t, err, guardapi.ErrNoEpoch)
 	require.EqualError(t, err, "fence: the epoch is not open, or its deadline has passed: epoch 1 is not open")
-	require.ErrorIs(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
-		fence.ErrNoEpoch)
+	require.ErrorIs(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
+		guardapi.ErrNoEpoch)
 
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: time.Second}))
-	require.ErrorIs(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: time.Second}),
-		fence.ErrNoEpoch)
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: time.Second}))
+	require.ErrorIs(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: time.Second}),
+		guardapi.ErrNoEpoch)
 	_, err = g.Start(ctx(t), primary)
 	require.NoError(t, err)
 	require.NoError(t, g.CloseEpoch(ctx(t), 1), "closing the epoch kills its primary")
 	s := state(t, g)
 	require.False(t, s.Open)
 	require.False(t, s.Postmaster.Running)
-	require.ErrorIs(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
-		fence.ErrNoEpoch)
-	require.ErrorIs(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
-		fence.ErrNoEpoch, "a closed epoch must not reopen")
+	require.ErrorIs(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
+		guardapi.ErrNoEpoch)
+	require.ErrorIs(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 1, Deadline: now() + time.Hour, HeadStart: 0}),
+		guardapi.ErrNoEpoch, "a closed epoch must not reopen")
 
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: now() - time.Second, HeadStart: 0}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: now() - time.Second, HeadStart: 0}))
 	primary.Epoch = 2
 	_, err = g.Start(ctx(t), primary)
-	require.ErrorIs(t, err, fence.ErrNoEpoch, "the epoch's deadline has passed")
+	require.ErrorIs(t, err, guardapi.ErrNoEpoch, "the epoch's deadline has passed")
 	_, err = g.Start(ctx(t), sleeper())
 	require.NoError(t, err, "a replica needs no epoch")
-	require.ErrorIs(t, g.AllowPromote(ctx(t), 2), fence.ErrNoEpoch)
+	require.ErrorIs(t, g.AllowPromote(ctx(t), 2), guardapi.ErrNoEpoch)
 }
 
 // After Close returns, the guard accepts the next agent, even from the same process.
 func TestReopenAfterClose(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 300 {
-		g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
+		g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 		require.NoError(t, err, i)
 		if i == 299 {
 			require.NoError(t, g.Shutdown(ctx(t)))
@@ -215,23 +217,23 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	cmd := startAgent(t, dir)
 	ready := time.Now() // The agent has set the deadline between these two times.
 
-	second, err := fence.Open(ctx(t), fence.Config{Dir: dir})
-	require.ErrorIs(t, err, fence.ErrInUse)
+	second, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
+	require.ErrorIs(t, err, guardapi.ErrInUse)
 	require.ErrorContains(t, err, strconv.Itoa(cmd.Process.Pid))
 	require.Nil(t, second)
 
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
-	var g *fence.Guard
+	var g *guardclient.Guard
 	require.Eventually(t, func() bool { // until the guard notices that the agent is gone
-		g, err = fence.Open(ctx(t), fence.Config{Dir: dir})
+		g, err = guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 		return err == nil
 	}, 5*time.Second, 5*time.Millisecond)
 	t.Cleanup(func() { _ = g.Shutdown(ctx(t)); _ = g.Close() })
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && s.Open, "the guard and its child outlive the agent: %+v", s)
-	require.True(t, await(t, g, fence.EventExit).Fenced)
-	await(t, g, fence.EventFenced)
+	require.True(t, await(t, g, guardapi.EventExit).Fenced)
+	await(t, g, guardapi.EventFenced)
 	require.GreaterOrEqual(t, time.Since(began), time.Second, "not before the head start")
 	require.Less(t, time.Since(ready), 2*time.Second)
 	require.False(t, state(t, g).Open)
@@ -240,14 +242,14 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 // A child that survives its postmaster is killed before the guard reports EventEmpty (hazard A4).
 func TestOrphans(t *testing.T) {
 	g := connectOrSpawnGuard(t, t.TempDir())
-	pid, err := g.Start(ctx(t), fence.StartRequest{Path: "/bin/sh", Args: []string{"-c", "setsid sleep 601 & wait"},
+	pid, err := g.Start(ctx(t), guardapi.StartRequest{Path: "/bin/sh", Args: []string{"-c", "setsid sleep 601 & wait"},
 		Dir: "/", Env: os.Environ()})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return len(childPIDs(pid)) == 1 }, 5*time.Second, 5*time.Millisecond)
 	orphan := childPIDs(pid)[0]
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	require.False(t, await(t, g, fence.EventExit).Fenced)
-	await(t, g, fence.EventEmpty)
+	require.False(t, await(t, g, guardapi.EventExit).Fenced)
+	await(t, g, guardapi.EventEmpty)
 	require.ErrorIs(t, syscall.Kill(orphan, 0), syscall.ESRCH)
 	s := state(t, g)
 	require.False(t, s.Postmaster.Running)
@@ -270,9 +272,9 @@ func TestGuardKilled(t *testing.T) {
 	pid, err := g.Start(ctx(t), sleeper())
 	require.NoError(t, err)
 	require.NoError(t, syscall.Kill(state(t, g).PID, syscall.SIGKILL))
-	await(t, g, fence.EventGuardLost)
+	await(t, g, guardapi.EventGuardLost)
 	_, err = g.State(ctx(t))
-	require.ErrorIs(t, err, fence.ErrGuardLost)
+	require.ErrorIs(t, err, guardapi.ErrGuardLost)
 	require.Eventually(t, func() bool {
 		var status syscall.WaitStatus
 		got, err := syscall.Wait4(pid, &status, syscall.WNOHANG, nil) // this test is the subreaper
@@ -328,7 +330,7 @@ except OSError: pass
 func TestOpenWhileGuardExits(t *testing.T) {
 	dir := t.TempDir()
 	for range 20 {
-		g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
+		g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 		require.NoError(t, err)
 		require.NoError(t, g.Shutdown(ctx(t)))
 		_ = g.Close()

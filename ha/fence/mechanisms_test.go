@@ -19,17 +19,19 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // signalIgnoringServer returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores
 // all that it can.
-func signalIgnoringServer(t *testing.T) (fence.StartRequest, func() []string) {
+func signalIgnoringServer(t *testing.T) (guardapi.StartRequest, func() []string) {
 	file := filepath.Join(t.TempDir(), "signals")
 	script := `for s in INT QUIT TERM; do trap "cut -d' ' -f1 /proc/uptime | sed s/^/$s./ >> ` + file + `" $s; done
 		: > ` + file + `; while :; do sleep 0.02; done`
-	return fence.StartRequest{Path: "/bin/bash", Args: []string{"-c", script}, Dir: "/", Env: os.Environ(),
+	return guardapi.StartRequest{Path: "/bin/bash", Args: []string{"-c", script}, Dir: "/", Env: os.Environ(),
 			Primary: true, Epoch: 1}, func() []string {
 			b, _ := os.ReadFile(file)
 			return strings.Fields(string(b))
@@ -56,7 +58,7 @@ func TestEscalation(t *testing.T) {
 	fast := dcs.Boottime().Now()
 	require.True(t, strings.HasPrefix(signals()[0], "INT."))
 	require.InDelta(t, -500, (fast - deadline).Milliseconds(), 100)
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline + time.Hour}),
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline + time.Hour}),
 		"the epoch is still open")
 	deadline = fast + 3*time.Second
 	require.Eventually(t, func() bool { return len(signals()) == 2 }, 5*time.Second, time.Millisecond)
@@ -64,12 +66,12 @@ func TestEscalation(t *testing.T) {
 	require.True(t, strings.HasPrefix(signals()[1], "QUIT."))
 	require.InDelta(t, 0, (immediate - deadline).Milliseconds(), 100,
 		"after a late renewal, the fast shutdown gets three seconds in total")
-	await(t, g, fence.EventEmpty)
+	await(t, g, guardapi.EventEmpty)
 	require.InDelta(t, 200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
 	require.True(t, state(t, g).Open, "an extended epoch without a server must stay open")
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now()}),
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: dcs.Boottime().Now()}),
 		"every shortening is accepted")
-	await(t, g, fence.EventFenced)
+	await(t, g, guardapi.EventFenced)
 	require.False(t, state(t, g).Open)
 }
 
@@ -101,7 +103,7 @@ func TestEscalationWithManySessions(t *testing.T) {
 		return all == n+2
 	}, 20*time.Second, time.Millisecond)
 	deadline := dcs.Boottime().Now() + time.Second
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline, HeadStart: 500 * time.Millisecond}))
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline, HeadStart: 500 * time.Millisecond}))
 	require.Eventually(t, func() bool {
 		_, stopped := count("postgres: u ")
 		return stopped == n
@@ -111,7 +113,7 @@ func TestEscalationWithManySessions(t *testing.T) {
 		require.Equal(t, 1, all, other)
 		require.Zero(t, stopped, "%s keeps running", other)
 	}
-	await(t, g, fence.EventEmpty)
+	await(t, g, guardapi.EventEmpty)
 	require.InDelta(t, -200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
 	require.Empty(t, signals(), "neither SIGINT nor SIGQUIT")
 }
@@ -127,11 +129,11 @@ func TestFrozenGuard(t *testing.T) {
 	pid, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
 	s := state(t, g)
-	require.Contains(t, s.Mechanisms, fence.MechanismKernelTimer)
+	require.Contains(t, s.Mechanisms, guardapi.MechanismKernelTimer)
 	require.True(t, s.Bounded)
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGCONT))
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline + 500*time.Millisecond}))
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline + 500*time.Millisecond}))
 	deadline += 500 * time.Millisecond
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))
 	var status syscall.WaitStatus
@@ -144,7 +146,7 @@ func TestFrozenGuard(t *testing.T) {
 	require.Equal(t, syscall.SIGQUIT, status.Signal())
 	require.Greater(t, took, time.Duration(0))
 	require.Less(t, took, lease.FenceBound)
-	await(t, g, fence.EventGuardLost)
+	await(t, g, guardapi.EventGuardLost)
 }
 
 // A paused cluster has no deadline, so neither the guard nor the kernel timer stops anything.
@@ -156,8 +158,8 @@ func TestPause(t *testing.T) {
 	require.NoError(t, err)
 	s := state(t, g)
 	require.True(t, s.Open && s.Postmaster.Running)
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + 300*time.Millisecond}))
-	await(t, g, fence.EventFenced)
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + 300*time.Millisecond}))
+	await(t, g, guardapi.EventFenced)
 }
 
 // As in Patroni's tests, a FIFO replaces the device. The watchdog is armed with a timeout derived from the TTL, gets a
@@ -187,27 +189,27 @@ func TestWatchdog(t *testing.T) {
 		require.Equal(t, what, string(b))
 	}
 	expect("Ctimeout=7\n1") // not 8 s - 5 s: fencing needs lease.Validity + lease.FenceBound = 6.6 s
-	require.Contains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
+	require.Contains(t, state(t, g).Mechanisms, guardapi.MechanismWatchdog)
 	req, _ := signalIgnoringServer(t)
 	_, err = g.Start(ctx(t), req)
 	require.NoError(t, err)
-	term := fence.Term{Epoch: 1, Deadline: deadline, TTL: 8 * time.Second, LoopWait: time.Second}
+	term := guardapi.Term{Epoch: 1, Deadline: deadline, TTL: 8 * time.Second, LoopWait: time.Second}
 	require.NoError(t, g.Extend(ctx(t), term))
 	expect("1")
 	term.TTL = 40 * time.Second
 	require.NoError(t, g.Extend(ctx(t), term))
 	expect("Ctimeout=35\n1")
 	term.TTL, term.LoopWait = 8*time.Second, 10*time.Second
-	require.ErrorIs(t, g.Extend(ctx(t), term), fence.ErrWatchdog)
+	require.ErrorIs(t, g.Extend(ctx(t), term), guardapi.ErrWatchdog)
 	expect("1") // an armed device gets its keepalive even if the new setting is rejected
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 	expect("V")
 	require.False(t, state(t, g).Postmaster.Running, "no process may remain when the watchdog is disarmed")
-	require.NotContains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
+	require.NotContains(t, state(t, g).Mechanisms, guardapi.MechanismWatchdog)
 
 	require.NoError(t, os.Remove(fifo))
-	err = g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: deadline, TTL: 8 * time.Second})
-	require.ErrorIs(t, err, fence.ErrWatchdog)
+	err = g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: deadline, TTL: 8 * time.Second})
+	require.ErrorIs(t, err, guardapi.ErrWatchdog)
 	require.False(t, state(t, g).Open)
 }
 
@@ -223,7 +225,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 	require.NoError(t, err)
 	last := d.writer(d.connect("tcp"), long)
 	s := state(t, g)
-	require.Contains(t, s.Mechanisms, fence.MechanismCgroup, s.Problem)
+	require.Contains(t, s.Mechanisms, guardapi.MechanismCgroup, s.Problem)
 	own, err := os.ReadFile("/proc/self/cgroup")
 	require.NoError(t, err)
 	its, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
@@ -251,7 +253,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	d.connect("tcp")
-	require.Contains(t, state(t, g).Mechanisms, fence.MechanismCgroup, "the next server gets a group that was not killed")
+	require.Contains(t, state(t, g).Mechanisms, guardapi.MechanismCgroup, "the next server gets a group that was not killed")
 }
 
 // When systemd restarts the agent's unit, it removes the unit's empty cgroups, although they are delegated and the guard
@@ -271,7 +273,7 @@ func TestPrivilegedCgroupRemoved(t *testing.T) {
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	s := state(t, g)
-	require.Contains(t, s.Mechanisms, fence.MechanismCgroup, s.Problem)
+	require.Contains(t, s.Mechanisms, guardapi.MechanismCgroup, s.Problem)
 }
 
 // cgroupDir returns the directory of a process's cgroup in the v2 hierarchy.
@@ -303,7 +305,7 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	require.NoError(t, err)
 	last := d.writer(d.connect("tcp"), long)
 	s := state(t, g)
-	require.Contains(t, s.Mechanisms, fence.MechanismPIDNamespace)
+	require.Contains(t, s.Mechanisms, guardapi.MechanismPIDNamespace)
 	found, ok := fence.FindPostmaster(d.data)
 	require.True(t, ok)
 	require.Equal(t, pid, found, "postmaster.pid contains PID 1")
@@ -325,8 +327,8 @@ func TestPrivilegedAdmission(t *testing.T) {
 	_, err := g.Start(ctx(t), d.start(true, 1))
 	require.NoError(t, err)
 	s := state(t, g)
-	require.Contains(t, s.Mechanisms, fence.MechanismAdmission, s.Problem)
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline + time.Second,
+	require.Contains(t, s.Mechanisms, guardapi.MechanismAdmission, s.Problem)
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline + time.Second,
 		HeadStart: 500 * time.Millisecond}))
 	deadline += time.Second
 	quick := d.writer(d.connect("tcp"), short)
@@ -338,7 +340,7 @@ func TestPrivilegedAdmission(t *testing.T) {
 	require.Less(t, last, deadline+100*time.Millisecond)
 	require.Greater(t, last, deadline-2*time.Second)
 
-	next, err := fence.Open(ctx(t), fence.Config{Dir: dir,
+	next, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir,
 		Options: fence.Options{DataDir: d.data, AdmissionPort: d.port}})
 	require.NoError(t, err)
 	t.Cleanup(func() { end(next) })
@@ -358,8 +360,8 @@ func TestDeadlineInThePast(t *testing.T) {
 	_, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
 	moved := dcs.Boottime().Now()
-	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: moved - 2*time.Second}))
-	await(t, g, fence.EventFenced)
+	require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: moved - 2*time.Second}))
+	await(t, g, guardapi.EventFenced)
 	require.Less(t, dcs.Boottime().Now()-moved, lease.FenceBound)
 	require.False(t, state(t, g).Open, "the guard survives")
 }

@@ -23,8 +23,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -68,8 +70,8 @@ func (d *database) args() []string {
 	return args
 }
 
-func (d *database) start(primary bool, epoch uint64) fence.StartRequest {
-	return fence.StartRequest{Path: filepath.Join(d.bin, "postgres"), Args: d.args(), Env: os.Environ(), Dir: d.data,
+func (d *database) start(primary bool, epoch uint64) guardapi.StartRequest {
+	return guardapi.StartRequest{Path: filepath.Join(d.bin, "postgres"), Args: d.args(), Env: os.Environ(), Dir: d.data,
 		Log: d.log(), Primary: primary, Epoch: epoch}
 }
 
@@ -124,24 +126,24 @@ const (
 )
 
 // openFor opens a guard for a data directory, and an epoch whose deadline is d from now.
-func openFor(t *testing.T, data string, o fence.Options, d time.Duration) (g *fence.Guard, dir string,
+func openFor(t *testing.T, data string, o fence.Options, d time.Duration) (g *guardclient.Guard, dir string,
 	deadline time.Duration) {
 	t.Helper()
 	dir = t.TempDir()
 	o.DataDir = data
-	g, err := fence.Open(ctx(t), fence.Config{Dir: dir, Options: o})
+	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir, Options: o})
 	require.NoError(t, err)
 	t.Cleanup(func() { end(g) })
 	deadline = dcs.Boottime().Now() + d
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: deadline, HeadStart: 500 * time.Millisecond,
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline, HeadStart: 500 * time.Millisecond,
 		TTL: 8 * time.Second, LoopWait: time.Second}))
 	return g, dir, deadline
 }
 
-func end(g *fence.Guard) {
+func end(g *guardclient.Guard) {
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	_ = g.Stop(c, fence.ModeKill)
+	_ = g.Stop(c, guardapi.ModeKill)
 	_ = g.Shutdown(c)
 	_ = g.Close()
 }
@@ -169,12 +171,12 @@ func running(data string) int {
 //
 //make:alone
 func TestFenceAtTheDeadline(t *testing.T) {
-	for name, injectFault := range map[string]func(*testing.T, fence.State){
-		"Healthy":           func(*testing.T, fence.State) {},
-		"PostmasterStopped": func(t *testing.T, s fence.State) { kill(t, s.Postmaster.PID, syscall.SIGSTOP) },
-		"GuardStopped":      func(t *testing.T, s fence.State) { kill(t, s.PID, syscall.SIGSTOP) },
-		"GuardKilled":       func(t *testing.T, s fence.State) { kill(t, s.PID, syscall.SIGKILL) },
-		"PostmasterKilled":  func(t *testing.T, s fence.State) { kill(t, s.Postmaster.PID, syscall.SIGKILL) },
+	for name, injectFault := range map[string]func(*testing.T, guardapi.State){
+		"Healthy":           func(*testing.T, guardapi.State) {},
+		"PostmasterStopped": func(t *testing.T, s guardapi.State) { kill(t, s.Postmaster.PID, syscall.SIGSTOP) },
+		"GuardStopped":      func(t *testing.T, s guardapi.State) { kill(t, s.PID, syscall.SIGSTOP) },
+		"GuardKilled":       func(t *testing.T, s guardapi.State) { kill(t, s.PID, syscall.SIGKILL) },
+		"PostmasterKilled":  func(t *testing.T, s guardapi.State) { kill(t, s.Postmaster.PID, syscall.SIGKILL) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -210,7 +212,7 @@ func TestStandbySignalAtRest(t *testing.T) {
 	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
 	require.NoError(t, os.Remove(d.signal())) // as some controllers do before a start as a primary
 	_, err := g.Start(ctx(t), d.start(true, 2))
-	require.ErrorIs(t, err, fence.ErrNoEpoch)
+	require.ErrorIs(t, err, guardapi.ErrNoEpoch)
 	require.FileExists(t, d.signal(), "after a refused start")
 
 	_, err = g.Start(ctx(t), d.start(true, 1))
@@ -236,12 +238,12 @@ func TestStandbySignalAtRest(t *testing.T) {
 
 	// The guard starts no second server next to it, and can adopt it.
 	_, err = g.Start(ctx(t), d.start(false, 0))
-	require.ErrorIs(t, err, fence.ErrRunning)
+	require.ErrorIs(t, err, guardapi.ErrRunning)
 	require.Error(t, g.Adopt(ctx(t), os.Getpid()))
 	require.NoError(t, g.Adopt(ctx(t), manual.Process.Pid))
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && s.Postmaster.Adopted && !s.Postmaster.Primary && !s.Bounded, "%+v", s)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeFast))
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeFast))
 	require.Zero(t, running(d.data))
 	s = state(t, g)
 	require.True(t, !s.Postmaster.Running && !s.Postmaster.Adopted && s.Bounded, "%+v", s)
@@ -293,7 +295,7 @@ func (d *database) pgCtl(action string) error {
 func TestInterruptedStart(t *testing.T) {
 	// recovery_end_command holds a promotion after PostgreSQL has removed standby.signal.
 	const holdPromotion = "recovery_end_command = 'sleep 600'\n"
-	promote := func(t *testing.T, d *database, g *fence.Guard) {
+	promote := func(t *testing.T, d *database, g *guardclient.Guard) {
 		conn := d.connect("tcp")
 		require.NoError(t, g.AllowPromote(ctx(t), 1))
 		require.NoError(t, os.WriteFile(filepath.Join(d.data, "postgresql.auto.conf"), []byte(holdPromotion+"work_mem = 7MB\n"), 0o600))
@@ -304,8 +306,8 @@ func TestInterruptedStart(t *testing.T) {
 		value(t, conn, "select pg_promote(false)::text")
 		require.Eventually(t, func() bool { _, err := os.Stat(d.signal()); return err != nil }, time.Minute, 2*time.Millisecond)
 	}
-	for name, enterWindow := range map[string]func(*testing.T, *database, *fence.Guard){
-		"Start": func(t *testing.T, d *database, g *fence.Guard) {
+	for name, enterWindow := range map[string]func(*testing.T, *database, *guardclient.Guard){
+		"Start": func(t *testing.T, d *database, g *guardclient.Guard) {
 			// The postmaster waits for a writer of this file, after it has read its configuration and saved its arguments.
 			gate := filepath.Join(d.data, "pg_ident.conf")
 			require.NoError(t, os.Remove(gate))
@@ -317,12 +319,12 @@ func TestInterruptedStart(t *testing.T) {
 				return strings.HasSuffix(string(b), "\n")
 			}, time.Minute, 2*time.Millisecond)
 		},
-		"Promotion": func(t *testing.T, d *database, g *fence.Guard) {
+		"Promotion": func(t *testing.T, d *database, g *guardclient.Guard) {
 			_, err := g.Start(ctx(t), d.start(false, 0))
 			require.NoError(t, err)
 			promote(t, d, g)
 		},
-		"Adopted": func(t *testing.T, d *database, g *fence.Guard) {
+		"Adopted": func(t *testing.T, d *database, g *guardclient.Guard) {
 			require.NoError(t, d.pgCtl("start"))
 			pid, _ := fence.FindPostmaster(d.data)
 			require.NoError(t, g.Adopt(ctx(t), pid))
@@ -437,24 +439,24 @@ func TestShutdownProof(t *testing.T) {
 	proof, err := g.CloseEpochGracefully(ctx(t), 1)
 	proved := dcs.Boottime().Now()
 	require.NoError(t, err)
-	require.Equal(t, fence.ProofShutdown, proof)
+	require.Equal(t, guardapi.ProofShutdown, proof)
 	require.Less(t, last(), proved)
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && !s.Postmaster.Primary && !s.Open, "the archiver still runs: %+v", s)
 	_, err = g.Start(ctx(t), d.start(false, 0))
-	require.ErrorIs(t, err, fence.ErrRunning)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
+	require.ErrorIs(t, err, guardapi.ErrRunning)
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeKill))
 	require.Zero(t, running(d.data))
 
 	// Without a slow archiver, either proof may close the epoch.
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
 	d.settings = nil
 	_, err = g.Start(ctx(t), d.start(true, 2))
 	require.NoError(t, err)
 	d.connect("tcp")
 	proof, err = g.CloseEpochGracefully(ctx(t), 2)
 	require.NoError(t, err)
-	require.Contains(t, []fence.Proof{fence.ProofEmpty, fence.ProofShutdown}, proof)
+	require.Contains(t, []guardapi.Proof{guardapi.ProofEmpty, guardapi.ProofShutdown}, proof)
 	require.False(t, state(t, g).Open)
 }
 
@@ -471,9 +473,9 @@ func TestNextGuardKillsOrphans(t *testing.T) {
 	s := state(t, g)
 	kill(t, s.Postmaster.PID, syscall.SIGSTOP)
 	kill(t, s.PID, syscall.SIGKILL)
-	await(t, g, fence.EventGuardLost)
-	next := func() *fence.Guard {
-		g, err := fence.Open(ctx(t), fence.Config{Dir: dir, Options: fence.Options{DataDir: d.data}})
+	await(t, g, guardapi.EventGuardLost)
+	next := func() *guardclient.Guard {
+		g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir, Options: fence.Options{DataDir: d.data}})
 		require.NoError(t, err)
 		t.Cleanup(func() { end(g) })
 		return g
@@ -487,7 +489,7 @@ func TestNextGuardKillsOrphans(t *testing.T) {
 	pid := s.Postmaster.PID
 	_, err = syscall.Wait4(pid, nil, 0, nil) // this test is the subreaper; PostgreSQL treats a zombie as running
 	require.NoError(t, err)
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Hour}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Hour}))
 	_, err = g.Start(ctx(t), d.start(true, 1))
 	require.NoError(t, err)
 	last = d.writer(d.connect("tcp"), long)
@@ -495,7 +497,7 @@ func TestNextGuardKillsOrphans(t *testing.T) {
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))            // the guard will not notice the postmaster's exit
 	require.NoError(t, syscall.Kill(s.Postmaster.PID, syscall.SIGKILL)) // the busy session survives
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGKILL))            // and is left without a guard
-	await(t, g, fence.EventGuardLost)
+	await(t, g, guardapi.EventGuardLost)
 	require.NotZero(t, running(d.data))
 	next()
 	require.Zero(t, running(d.data), "before the first request completed")
@@ -511,21 +513,21 @@ func TestManualPromotion(t *testing.T) {
 	require.NoError(t, err)
 	conn := d.connect("tcp")
 	require.Equal(t, "true", value(t, conn, "select pg_promote()::text"))
-	await(t, g, fence.EventPrimary)
+	await(t, g, guardapi.EventPrimary)
 	require.True(t, state(t, g).Postmaster.Primary)
 	last := d.writer(conn, short)()
 	require.Less(t, last, deadline)
-	await(t, g, fence.EventFenced)
+	await(t, g, guardapi.EventFenced)
 
 	require.NoError(t, os.WriteFile(d.signal(), nil, 0o600))
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	conn = d.connect("tcp")
-	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
+	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
 	require.Equal(t, "true", value(t, conn, "select pg_promote()::text"))
 	proof, err := g.CloseEpochGracefully(ctx(t), 2)
 	require.NoError(t, err)
-	require.Contains(t, []fence.Proof{fence.ProofEmpty, fence.ProofShutdown}, proof)
+	require.Contains(t, []guardapi.Proof{guardapi.ProofEmpty, guardapi.ProofShutdown}, proof)
 	_, err = conn.Exec(ctx(t), "select 1")
 	require.Error(t, err, "all sessions must exit before the proof")
 }
@@ -542,7 +544,7 @@ func TestPrivilegedStaleLockFile(t *testing.T) {
 		require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
 		require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
 		kill(t, pid, syscall.SIGKILL)
-		await(t, g, fence.EventEmpty)
+		await(t, g, guardapi.EventEmpty)
 	}
 }
 
@@ -563,7 +565,7 @@ func TestFrozenSessions(t *testing.T) {
 				require.NoError(t, d.connect("socket").QueryRow(ctx(t), "select pg_backend_pid()").Scan(&backend))
 			}
 			deadline := dcs.Boottime().Now() + 1500*time.Millisecond
-			require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline,
+			require.NoError(t, g.Extend(ctx(t), guardapi.Term{Epoch: 1, Deadline: deadline,
 				HeadStart: 500 * time.Millisecond}))
 			require.Eventually(t, func() bool {
 				stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", backend))
@@ -618,7 +620,7 @@ func TestFastShutdownRevealsNoWaitingCommit(t *testing.T) {
 		require.Eventually(t, func() bool { return reads.Load() > 100 }, 10*time.Second, time.Millisecond)
 		// At the lowest priority, the postmaster loses the CPU to the sessions that it wakes.
 		require.NoError(t, unix.SchedSetAttr(postmaster, &unix.SchedAttr{Policy: unix.SCHED_IDLE}, 0))
-		require.NoError(t, g.Stop(ctx(t), fence.ModeFast))
+		require.NoError(t, g.Stop(ctx(t), guardapi.ModeFast))
 		sessions.Wait()
 		require.Zero(t, rowsRead.Load(), "reads that saw a row that no standby has")
 	}

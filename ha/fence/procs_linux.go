@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // FindPostmaster returns the running postmaster of a data directory, regardless of who started it. That is the process
@@ -237,7 +238,7 @@ func KillAll(dataDir, program string) error {
 		}
 		waitForExit(left[0], 20*time.Millisecond)
 	}
-	return fmt.Errorf("%w: PostgreSQL processes in %s still exist after SIGKILL", ErrRunning, dataDir)
+	return fmt.Errorf("%w: PostgreSQL processes in %s still exist after SIGKILL", guardapi.ErrRunning, dataDir)
 }
 
 // killLeftoverProcesses kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the
@@ -245,7 +246,7 @@ func KillAll(dataDir, program string) error {
 // leaves the decision to the agent.
 func killLeftoverProcesses(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
-		return fmt.Errorf("%w: this guard did not start the postmaster with PID %d", ErrRunning, pid)
+		return fmt.Errorf("%w: this guard did not start the postmaster with PID %d", guardapi.ErrRunning, pid)
 	}
 	return KillAll(dataDir, name)
 }

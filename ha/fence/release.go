@@ -30,9 +30,9 @@ func Self() (Program, error) {
 // ClosedEpoch describes an epoch that the guard closed while no agent was connected to release the lease. No write of that
 // epoch can ever be acknowledged again.
 type ClosedEpoch struct {
-	Nonce string `json:"nonce"` // the random ID of the guard; see State.Nonce
+	Nonce string `json:"nonce"` // the random ID of the guard, as in the lease record
 	Epoch uint64 `json:"epoch"`
-	Proof Proof  `json:"proof"`
+	Proof string `json:"proof"` // the guard's evidence, which is recorded in the released lease
 }
 
 // closedEpochEnv is the environment variable that passes a ClosedEpoch to Options.Release.

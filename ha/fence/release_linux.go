@@ -22,7 +22,7 @@ const releaseTimeout = 20 * time.Second
 // The program is started from a dedicated thread, because children of the main thread are treated as PostgreSQL's
 // orphans and killed.
 func (g *guard) startReleaseProgram(e fencerules.ReleaseLease) {
-	o, ended := g.options, ClosedEpoch{Nonce: g.state.Nonce, Epoch: e.Epoch, Proof: e.Proof}
+	o, ended := g.options, ClosedEpoch{Nonce: g.state.Nonce, Epoch: e.Epoch, Proof: string(e.Proof)}
 	go func() {
 		runtime.LockOSThread()
 		dropAmbientCapabilities()

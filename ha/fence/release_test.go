@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // releaseEnv makes the agent configure Options.Release.
@@ -61,7 +62,7 @@ func TestReleaseAfterAgentLoss(t *testing.T) {
 	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	require.NoError(t, err)
 	require.NotContains(t, string(environ), "secret")
-	require.NoError(t, g.Stop(ctx(t), fence.ModeKill), "the release program does not delay the stop")
+	require.NoError(t, g.Stop(ctx(t), guardapi.ModeKill), "the release program does not delay the stop")
 	releaser, err := strconv.Atoi(words[4])
 	require.NoError(t, err)
 	require.True(t, fence.Alive(releaser), "the release program was not killed")

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // handleRequest responds to one request, or passes it to the state machine for a later response.
@@ -22,7 +24,7 @@ func (g *guard) handleRequest(in incomingRequest) {
 		}
 		return
 	}
-	if r.Op == opHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.isDisconnected()) {
+	if r.Op == guardapi.OpHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.isDisconnected()) {
 		c.sendReply(g.handleHello(c, r))
 		return
 	}
@@ -31,7 +33,7 @@ func (g *guard) handleRequest(in incomingRequest) {
 		if g.agent != nil {
 			pid = g.agent.pid
 		}
-		c.sendReply(reply{ID: r.ID, PID: pid, Code: "in_use",
+		c.sendReply(guardapi.Reply{ID: r.ID, PID: pid, Code: "in_use",
 			Error: fmt.Sprintf("the guard is in use by the agent with PID %d; stop that agent, or give this member its own "+
 				"state directory", pid)})
 		_ = c.conn.Close()
@@ -61,22 +63,22 @@ func (c *agentConn) isDisconnected() bool {
 
 // handleHello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open
 // briefly.
-func (g *guard) handleHello(c *agentConn, r request) reply {
-	if r.Version != protocolVersion {
-		return reply{ID: r.ID, Code: errorCode(ErrVersion), Error: fmt.Sprintf(
+func (g *guard) handleHello(c *agentConn, r request) guardapi.Reply {
+	if r.Version != guardapi.ProtocolVersion {
+		return guardapi.Reply{ID: r.ID, Code: guardapi.ErrorCode(guardapi.ErrVersion), Error: fmt.Sprintf(
 			"the guard uses protocol version %d and the agent version %d: stop PostgreSQL with the pgregent version that "+
 				"started it, or kill the guard (PID %d), which also stops PostgreSQL",
-			protocolVersion, r.Version, g.state.PID)}
+			guardapi.ProtocolVersion, r.Version, g.state.PID)}
 	}
 	if g.agent != nil && g.agent != c {
 		_ = g.agent.conn.Close()
 	}
 	if err := g.applyOptions(*r.Options); err != nil {
-		return reply{ID: r.ID, Code: errorCode(err), Error: err.Error()}
+		return guardapi.Reply{ID: r.ID, Code: guardapi.ErrorCode(err), Error: err.Error()}
 	}
 	g.agent, g.exiting = c, false
 	g.rules.AgentConnected(r.Options.agentGracePeriod())
-	return reply{ID: r.ID}
+	return guardapi.Reply{ID: r.ID}
 }
 
 // applyOptions applies an agent's options. Those that affect a running server take effect at its next start.
@@ -106,53 +108,53 @@ func (g *guard) applyOptions(o Options) error {
 
 // executeRequest executes a request. deferred means that the response is sent later, when the server has stopped, the
 // epoch is closed or manual starts are blocked.
-func (g *guard) executeRequest(c *agentConn, r request) (out reply, deferred bool) {
+func (g *guard) executeRequest(c *agentConn, r request) (out guardapi.Reply, deferred bool) {
 	var err error
 	switch r.Op {
-	case opState:
-		return reply{State: g.currentState()}, false
-	case opStart:
+	case guardapi.OpState:
+		return guardapi.Reply{State: g.currentState()}, false
+	case guardapi.OpStart:
 		out.PID, err = g.startServer(*r.Start)
-	case opAdopt:
+	case guardapi.OpAdopt:
 		err = g.adoptPostmaster(r.PID)
-	case opStop, opRetire, opClose:
+	case guardapi.OpStop, guardapi.OpRetire, guardapi.OpClose:
 		g.stopServer(r, deferredRequest{conn: c, requestID: r.ID})
-		return reply{}, true
-	case opOpen:
+		return guardapi.Reply{}, true
+	case guardapi.OpOpen:
 		err = g.openEpoch(*r.Term)
-	case opExtend:
+	case guardapi.OpExtend:
 		err = g.extendDeadline(*r.Term)
-	case opPromote:
+	case guardapi.OpPromote:
 		if err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch)); err != nil {
 			break
 		}
 		// Safety: the promotion removes standby.signal. Without the start block, a power failure would leave a directory that
 		// a manual start makes writable.
 		go func(block func() error) {
-			result := reply{ID: r.ID}
+			result := guardapi.Reply{ID: r.ID}
 			if err := block(); err != nil {
-				result.Code, result.Error = errorCode(err), "block manual starts before the promotion: "+err.Error()
+				result.Code, result.Error = guardapi.ErrorCode(err), "block manual starts before the promotion: "+err.Error()
 			}
 			g.completions <- func() { c.sendReply(result) }
 		}(g.blockManualStarts)
-		return reply{}, true
-	case opLeave:
+		return guardapi.Reply{}, true
+	case guardapi.OpLeave:
 		c.announcedDisconnect = true
-	case opShutdown:
+	case guardapi.OpShutdown:
 		if g.rules.HasLiveProcesses() {
-			err = ErrRunning
+			err = guardapi.ErrRunning
 			break
 		}
 		g.exiting = true // the guard exits once standby.signal is written
 	}
 	if err != nil {
-		return reply{Code: errorCode(err), Error: err.Error()}, false
+		return guardapi.Reply{Code: guardapi.ErrorCode(err), Error: err.Error()}, false
 	}
 	return out, false
 }
 
 // openEpoch opens an epoch unless a required watchdog fails.
-func (g *guard) openEpoch(t Term) error {
+func (g *guard) openEpoch(t guardapi.Term) error {
 	if err := g.rules.CheckOpenEpoch(t); err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (g *guard) openEpoch(t Term) error {
 }
 
 // extendDeadline moves the deadline of the open epoch.
-func (g *guard) extendDeadline(t Term) error {
+func (g *guard) extendDeadline(t guardapi.Term) error {
 	if err := g.applyEffectsAndPassError(g.rules.ExtendDeadline(g.clock.Now(), t)); err != nil || t.MemoOnly {
 		return err
 	}
@@ -180,18 +182,18 @@ func (g *guard) stopServer(r request, requester deferredRequest) {
 	now := g.clock.Now()
 	sessions := g.reportFreezeAndCountChildren(now)
 	switch r.Op {
-	case opStop:
+	case guardapi.OpStop:
 		g.applyEffects(g.rules.StopServer(now, sessions, r.Mode, requester))
-	case opRetire:
+	case guardapi.OpRetire:
 		g.applyEffects(g.rules.CloseEpochGracefully(now, sessions, r.Epoch, requester))
-	case opClose:
+	case guardapi.OpClose:
 		g.applyEffects(g.rules.CloseEpoch(now, sessions, r.Epoch, requester))
 	}
 }
 
 // feedWatchdog sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the
 // watchdog.
-func (g *guard) feedWatchdog(t Term) error {
+func (g *guard) feedWatchdog(t guardapi.Term) error {
 	if t.Paused(g.clock.Now()) {
 		g.watchdog.disarm()
 		g.updateFencingStatus()
@@ -208,7 +210,7 @@ func (g *guard) feedWatchdog(t Term) error {
 		g.updateFencingStatus()
 	}
 	if err != nil && required {
-		return fmt.Errorf("%w: %w", ErrWatchdog, err)
+		return fmt.Errorf("%w: %w", guardapi.ErrWatchdog, err)
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // A stopped data directory contains standby.signal, so that a server started without the agent is read-only (hazard
@@ -173,7 +174,7 @@ func (g *guard) watchForPromotion() {
 			g.completions <- func() {
 				if serverCtx.Err() == nil && g.watchingForPromotion {
 					g.onBecamePrimary()
-					g.pushEvent(Event{Kind: EventPrimary, PID: pid})
+					g.pushEvent(guardapi.Event{Kind: guardapi.EventPrimary, PID: pid})
 				}
 			}
 		}

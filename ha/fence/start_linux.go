@@ -10,13 +10,14 @@ import (
 	"syscall"
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // startServer starts a postmaster. No process of another server may remain in the directory, regardless of who started
 // it: two postmasters are two writers, and an orphan can still acknowledge a write (hazards A4, A17).
-func (g *guard) startServer(req StartRequest) (int, error) {
+func (g *guard) startServer(req guardapi.StartRequest) (int, error) {
 	if g.rules.HasLiveProcesses() {
-		return 0, ErrRunning
+		return 0, guardapi.ErrRunning
 	}
 	pid, err := g.startPostmaster(req)
 	if err != nil {
@@ -37,7 +38,7 @@ func (g *guard) startServer(req StartRequest) (int, error) {
 	return pid, nil
 }
 
-func (g *guard) startPostmaster(req StartRequest) (int, error) {
+func (g *guard) startPostmaster(req guardapi.StartRequest) (int, error) {
 	if err := g.rules.CheckStart(); err != nil {
 		return 0, err
 	}
@@ -87,7 +88,7 @@ func (g *guard) prepareFencingMechanisms() {
 // forkPostmaster creates the postmaster, which inherits only its log and the data directory. It receives SIGQUIT when the
 // guard dies, and then terminates its sessions. After SIGKILL, busy sessions would still complete and acknowledge their
 // commits (hazard A4). As the init process of a PID namespace it receives SIGKILL, and the kernel kills the rest.
-func (g *guard) forkPostmaster(req StartRequest) (int, error) {
+func (g *guard) forkPostmaster(req guardapi.StartRequest) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		return 0, err

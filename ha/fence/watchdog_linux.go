@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // watchdog resets the machine unless it receives keepalives. It covers a kernel that no longer schedules user
@@ -66,7 +67,7 @@ func (c Watchdog) deviceTimeout(ttl, loopWait time.Duration) (time.Duration, err
 
 // feed arms the watchdog or sends a keepalive. The device counts whole seconds from now, so it fires only after the
 // lease deadline and the guard's own fencing, as the last resort.
-func (w *watchdog) feed(t Term) error {
+func (w *watchdog) feed(t guardapi.Term) error {
 	if w == nil {
 		return nil
 	}
@@ -102,7 +103,7 @@ func (w *watchdog) open() error {
 }
 
 // setTimeout sets the device's timeout. A device with a fixed timeout is accepted if that timeout is suitable.
-func (w *watchdog) setTimeout(timeout time.Duration, t Term) error {
+func (w *watchdog) setTimeout(timeout time.Duration, t guardapi.Term) error {
 	if w.config.Testing {
 		_, err := fmt.Fprintf(w.file, "Ctimeout=%d\n", int(timeout.Seconds()))
 		if err == nil {

@@ -70,7 +70,7 @@ type Options struct {
 	// Callbacks are installed on every member, and so are called concurrently.
 	Callbacks []callbacks.Callback
 	// Configure, if not nil, may change a member's configuration each time the member starts. It may wrap Store and
-	// Postgres but must keep Name, Scope, APIURL, Peers, Guard and Clock.
+	// Postgres but must keep Name, Scope, APIURL, Peers and Clock.
 	Configure func(*ha.Config)
 	// REST configures every member's REST API. Username and Password must be empty, because they are set to the admin user
 	// of the members and of [Cluster.AdminConfig]. To test a lower role, add a user to Credentials and put its name and
@@ -156,7 +156,6 @@ func (c *Cluster) startMember(m *member) {
 		Peers:     rest.ClientOptions{Username: apiUser, Password: apiUser, Transport: inMemoryTransport{from: m, members: c.members}},
 		StateDir:  m.stateDir,
 		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
-		Guard:     m.guard,
 		Clock:     c.clock,
 
 		ClusterKeys: func() ([][]byte, error) { return [][]byte{[]byte(clusterKey)}, nil },
@@ -168,6 +167,7 @@ func (c *Cluster) startMember(m *member) {
 	if err != nil {
 		c.t.Fatalf("hatest: start %s: %v", m.name, err)
 	}
+	nodeaccess.Agent(node).ReplaceGuard(m.guard)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	m.node, m.cancel, m.done = node, cancel, done

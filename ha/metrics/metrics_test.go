@@ -35,9 +35,10 @@ func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	synctest.Test(t, func(t *testing.T) {
 		fake, clock := fakepg.NewFake(), dcs.ProcessClock()
 		node, err := ha.New(ha.Config{Name: "pg1", Scope: "orders", AllowInvalidBootstrap: true, StateDir: t.TempDir(),
-			ConnURL: "postgres://pg1:5432/postgres", Postgres: fake, Guard: fencetest.New(fake, clock, "guard of pg1"),
+			ConnURL: "postgres://pg1:5432/postgres", Postgres: fake,
 			Store: memory.NewServer(clock).Open("/service/orders"), Clock: clock})
 		require.NoError(t, err)
+		nodeaccess.Agent(node).ReplaceGuard(fencetest.New(fake, clock, "guard of pg1"))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- node.Run(ctx) }()

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -90,7 +90,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		n.lease.RecordAcquireResult(err)
 		return true, err
 	case policy.Release:
-		return true, n.releaseLease(ctx, a, fence.ProofEmpty)
+		return true, n.releaseLease(ctx, a, guardapi.ProofEmpty)
 	case policy.DropOrphanLeaderKey:
 		return true, n.lease.DeleteOrphanedLeaderKey(ctx)
 	case policy.ClaimInitializeKey:

@@ -9,13 +9,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -163,15 +163,15 @@ type machineAdapter struct {
 	host    sched.Host
 }
 
-func (m machineAdapter) OpenGuard(ctx context.Context) (fence.Client, error) {
-	guard, err := sched.Call(m.host, func() (fence.Client, error) { return m.machine.OpenGuard(ctx) })
+func (m machineAdapter) OpenGuard(ctx context.Context) (guardapi.Client, error) {
+	guard, err := sched.Call(m.host, func() (guardapi.Client, error) { return m.machine.OpenGuard(ctx) })
 	if err != nil {
 		return nil, err
 	}
 	return guardAdapter{guard, m.host}, nil
 }
 
-func (m machineAdapter) Listen(ctx context.Context, g fence.Client, onEvent func(fence.Event)) {
+func (m machineAdapter) Listen(ctx context.Context, g guardapi.Client, onEvent func(guardapi.Event)) {
 	m.machine.Listen(ctx, g, onEvent)
 }
 
@@ -185,19 +185,19 @@ func (m machineAdapter) FindPostmaster() (pid int, ok bool) {
 func (m machineAdapter) KillAll() error { return sched.CallErr(m.host, m.machine.KillAll) }
 
 type guardAdapter struct {
-	guard fence.Client
+	guard guardapi.Client
 	host  sched.Host
 }
 
-func (g guardAdapter) State(ctx context.Context) (fence.State, error) {
-	return sched.Call(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
+func (g guardAdapter) State(ctx context.Context) (guardapi.State, error) {
+	return sched.Call(g.host, func() (guardapi.State, error) { return g.guard.State(ctx) })
 }
 
-func (g guardAdapter) Start(ctx context.Context, req fence.StartRequest) (int, error) {
+func (g guardAdapter) Start(ctx context.Context, req guardapi.StartRequest) (int, error) {
 	return sched.Call(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
 }
 
-func (g guardAdapter) Stop(ctx context.Context, mode fence.Mode) error {
+func (g guardAdapter) Stop(ctx context.Context, mode guardapi.Mode) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Stop(ctx, mode) })
 }
 
@@ -205,16 +205,16 @@ func (g guardAdapter) Adopt(ctx context.Context, pid int) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Adopt(ctx, pid) })
 }
 
-func (g guardAdapter) OpenEpoch(ctx context.Context, t fence.Term) error {
+func (g guardAdapter) OpenEpoch(ctx context.Context, t guardapi.Term) error {
 	return sched.CallErr(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
 }
 
-func (g guardAdapter) Extend(ctx context.Context, t fence.Term) error {
+func (g guardAdapter) Extend(ctx context.Context, t guardapi.Term) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Extend(ctx, t) })
 }
 
-func (g guardAdapter) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	return sched.Call(g.host, func() (fence.Proof, error) { return g.guard.CloseEpochGracefully(ctx, epoch) })
+func (g guardAdapter) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
+	return sched.Call(g.host, func() (guardapi.Proof, error) { return g.guard.CloseEpochGracefully(ctx, epoch) })
 }
 
 func (g guardAdapter) CloseEpoch(ctx context.Context, epoch uint64) error {
@@ -229,7 +229,7 @@ func (g guardAdapter) Shutdown(ctx context.Context) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Shutdown(ctx) })
 }
 
-func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
+func (g guardAdapter) Events() <-chan guardapi.Event { return g.guard.Events() }
 
 func (g guardAdapter) Close() error { return g.guard.Close() }
 

@@ -42,6 +42,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -80,7 +81,7 @@ type Config struct {
 	// deadline.
 	FenceRequired bool
 	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
-	Guard fence.Client
+	Guard guardapi.Client
 
 	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
 	Peers peers.Client

@@ -59,7 +59,7 @@ func ReleaseLeaseForGuard(ctx context.Context, store interface {
 			return fmt.Errorf("ha: encode lease metadata: %w", err)
 		}
 	}
-	step, err := l.Release(string(ended.Proof), b)
+	step, err := l.Release(ended.Proof, b)
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}

@@ -23,7 +23,7 @@ import (
 // Release releases the epoch that the guard closed, but not a lease that has been acquired since.
 func TestRelease(t *testing.T) {
 	end := wal.Position{Timeline: 3, LSN: 0x5000028}
-	ended := fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}
+	ended := fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: lease.ProofShutdown}
 	for name, c := range map[string]struct {
 		record  lease.Record
 		control postgres.ControlState
@@ -83,7 +83,7 @@ func TestReleaseAfterALaterPromotion(t *testing.T) {
 
 	control := postgres.Control{State: postgres.ControlShutDown, Checkpoint: wal.Position{Timeline: 2, LSN: 80}}
 	require.NoError(t, agent.ReleaseLeaseForGuard(t.Context(), store, control,
-		fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}))
+		fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: lease.ProofShutdown}))
 
 	snap, err := store.Read(t.Context())
 	require.NoError(t, err)

@@ -11,9 +11,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // lingering is a guard whose server leaves an archiver running after a shutdown, until an immediate stop.
@@ -22,16 +22,16 @@ type lingering struct {
 	archiver atomic.Bool
 }
 
-func (g *lingering) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+func (g *lingering) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
 	if _, err := g.Guard.CloseEpochGracefully(ctx, epoch); err != nil {
 		return "", err
 	}
 	g.archiver.Store(true)
-	return fence.ProofShutdown, nil
+	return guardapi.ProofShutdown, nil
 }
 
-func (g *lingering) Stop(ctx context.Context, mode fence.Mode) error {
-	if g.archiver.Load() && mode == fence.ModeFast {
+func (g *lingering) Stop(ctx context.Context, mode guardapi.Mode) error {
+	if g.archiver.Load() && mode == guardapi.ModeFast {
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -77,10 +77,10 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 // that began earlier still finds the epoch open.
 type slowRetire struct {
 	*fencetest.Guard
-	stateBefore atomic.Pointer[fence.State]
+	stateBefore atomic.Pointer[guardapi.State]
 }
 
-func (g *slowRetire) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+func (g *slowRetire) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
 	before, err := g.Guard.State(ctx)
 	if err != nil {
 		return "", err
@@ -92,7 +92,7 @@ func (g *slowRetire) CloseEpochGracefully(ctx context.Context, epoch uint64) (fe
 	return proof, err
 }
 
-func (g *slowRetire) State(ctx context.Context) (fence.State, error) {
+func (g *slowRetire) State(ctx context.Context) (guardapi.State, error) {
 	if s := g.stateBefore.Load(); s != nil {
 		return *s, nil
 	}

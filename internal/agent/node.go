@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
@@ -32,6 +31,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -40,6 +40,8 @@ import (
 //
 // A Node owns its components and coordinates them. No component refers to the Node.
 type Node struct {
+	guardOverride *guardapi.Client // see ReplaceGuard
+
 	cfg             Config // the configuration at startup; config has the settings that a reload can change
 	deps            Deps
 	host            sched.Host
@@ -230,7 +232,7 @@ func (n *Node) serve(ctx context.Context) error {
 	// Connect to the guard first. A new guard kills the PostgreSQL processes that a dead one has left, which must not
 	// wait for the DCS.
 	err := n.loadStateAndConnect(ctx, runCtx)
-	if err == nil || errors.Is(err, fence.ErrInUse) {
+	if err == nil || errors.Is(err, guardapi.ErrInUse) {
 		if nameErr := n.peers.CheckName(ctx); nameErr != nil {
 			n.guard.Disconnect(runCtx)
 			return nameErr

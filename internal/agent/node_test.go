@@ -36,6 +36,7 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -90,7 +91,7 @@ type bubbleNode struct {
 	stateDir  string
 	control   postgres.Controller // defaults to fake
 	through   dcs.Store           // defaults to store
-	guarded   fence.Client        // defaults to guard
+	guarded   guardapi.Client     // defaults to guard
 	prepare   func(*agent.Node)   // if not nil, called before Run
 	tags      cluster.Tags
 	local     postgres.Settings
@@ -458,7 +459,7 @@ func TestGuardReceivesAddresses(t *testing.T) {
 
 // watched is a guard that signals when the agent disconnects.
 type watched struct {
-	fence.Client
+	guardapi.Client
 	left chan struct{}
 }
 

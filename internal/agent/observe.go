@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -141,14 +141,14 @@ func (n *Node) refreshGuardState(ctx context.Context) {
 	}
 }
 
-func (n *Node) handleGuardEvent(e fence.Event) {
+func (n *Node) handleGuardEvent(e guardapi.Event) {
 	switch e.Kind {
-	case fence.EventExit:
+	case guardapi.EventExit:
 		n.lineage.SetWALEnd(wal.Position{})
 		n.tasks.recordPostmasterExit(e)
-	case fence.EventClockJump:
+	case guardapi.EventClockJump:
 		n.log.Warn("system clock jumped forward; guard shortened the lease deadline", "jump", e.By)
-	case fence.EventGuardLost:
+	case guardapi.EventGuardLost:
 		n.guard.MarkConnectionLost()
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
@@ -16,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -201,7 +201,7 @@ func (n *Node) PollMembers(ctx context.Context, members []cluster.Member) (got [
 // Run makes the same check but does not wait for the DCS. Call CheckName before Run if a delayed start is acceptable.
 func (n *Node) CheckName(ctx context.Context) (err error) {
 	n.host.Do(func() {
-		var given fence.Client
+		var given guardapi.Client
 		if n.cfg.Guard != nil {
 			given = guardAdapter{n.cfg.Guard, n.host}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
@@ -20,20 +21,28 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 func newNode(c Config) *Node {
 	client := c.newDCSClient()
 	dataDir := c.Postgres.Paths().DataDir
-	return NewWithDeps(c, Deps{
+	m := &machine{cfg: c}
+	n := NewWithDeps(c, Deps{
 		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
-		Machine: &machine{cfg: c}, Scripts: c.Scripts,
+		Machine: m, Scripts: c.Scripts,
 		Disk: dirDisk{c.StateDir, writeDynamicConfigFile}, DataDisk: dirDisk{dataDir, writeDynamicConfigFile},
 		Watch:         func(ctx context.Context, changed func(bool)) func() { return watchDCS(ctx, client, changed) },
 		Instance:      rand.Text(),
 		ProbeDataDisk: func() { probeDataDisk(dataDir, c.StateDir) },
 	})
+	n.guardOverride = &m.cfg.Guard
+	return n
 }
+
+// ReplaceGuard sets Config.Guard of a node that New returned, for tests that create the node through package ha. It must
+// be called before Run.
+func (n *Node) ReplaceGuard(g guardapi.Client) { *n.guardOverride = g }
 
 // watchDCS reports changes of the keys that affect decisions. record is true for changes of the lease record.
 func watchDCS(ctx context.Context, store dcs.Store, changed func(record bool)) (ended func()) {
@@ -71,10 +80,10 @@ type machine struct {
 	guardInUse atomic.Bool // Config.Guard has been handed out, and cannot be replaced
 }
 
-func (m *machine) OpenGuard(ctx context.Context) (fence.Client, error) {
+func (m *machine) OpenGuard(ctx context.Context) (guardapi.Client, error) {
 	if g := m.cfg.Guard; g != nil {
 		if m.guardInUse.Swap(true) {
-			return nil, fence.ErrGuardLost
+			return nil, guardapi.ErrGuardLost
 		}
 		return g, nil
 	}
@@ -83,7 +92,7 @@ func (m *machine) OpenGuard(ctx context.Context) (fence.Client, error) {
 	if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w; its parent directory must exist and be writable by the agent's user", err)
 	}
-	g, err := fence.Open(ctx, fence.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
+	g, err := guardclient.Open(ctx, guardclient.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
 		Log: m.cfg.Log})
 	if err != nil {
 		return nil, err
@@ -91,7 +100,7 @@ func (m *machine) OpenGuard(ctx context.Context) (fence.Client, error) {
 	return g, nil
 }
 
-func (m *machine) Listen(ctx context.Context, g fence.Client, onEvent func(fence.Event)) {
+func (m *machine) Listen(ctx context.Context, g guardapi.Client, onEvent func(guardapi.Event)) {
 	events := g.Events()
 	go func() {
 		for {

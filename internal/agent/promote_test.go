@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -68,7 +68,7 @@ func TestRefusedPromotionLeavesNoTrace(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		require.NotSame(t, refuses, b.leader())
 		copies := calls(refuses, "Clone")
-		require.NoError(t, refuses.guard.Stop(t.Context(), fence.ModeFast))
+		require.NoError(t, refuses.guard.Stop(t.Context(), guardapi.ModeFast))
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return !b.healthy() })
 		for _, p := range refuses.node.Report().Promotions {
 			require.NotEqual(t, refuses.name, p.Member())
@@ -90,7 +90,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 		var asked atomic.Int32
 		n.guard.OnPromote = func() error {
 			asked.Add(1)
-			return fence.ErrNoEpoch
+			return guardapi.ErrNoEpoch
 		}
 		old := b.leader()
 		b.ask(old.name, n.name)
@@ -99,7 +99,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 		})
 		require.EqualValues(t, 3, asked.Load())
 		copies := calls(n, "Clone")
-		require.NoError(t, n.guard.Stop(t.Context(), fence.ModeFast))
+		require.NoError(t, n.guard.Stop(t.Context(), guardapi.ModeFast))
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return !b.healthy() })
 		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 		require.Equal(t, copies, calls(n, "Clone"))

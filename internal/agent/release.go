@@ -7,19 +7,19 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // releaseLease marks the lease as released in the DCS, with the end of the WAL from pg_control. Another member may then
 // take over at once, so nothing is written until the guard has closed the epoch and no primary can run in it (rule R8).
-func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof fence.Proof) error {
+func (n *Node) releaseLease(ctx context.Context, a policy.Release, proof guardapi.Proof) error {
 	call, cancel := n.host.WithTimeout(ctx, fencing.CallTimeout)
 	defer cancel()
 	st, err := n.guard.Client.State(call)

@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -79,7 +79,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	n.store.ExpectOwnRenewalEvent(true)
 	if err := n.lease.ExtendGuardDeadline(ctx, deadline, sent); err != nil {
 		demoting := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskDemote
-		if demoting && errors.Is(err, fence.ErrNoEpoch) && n.host.Now() < previousDeadline {
+		if demoting && errors.Is(err, guardapi.ErrNoEpoch) && n.host.Now() < previousDeadline {
 			return nil // The shutdown has completed during the renewal, and the guard has closed the epoch as requested.
 		}
 		return err

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -23,7 +23,7 @@ func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 	n := bare(t, Config{})
 	require.NoError(t, n.lineage.Open())
 	n.server.Status, n.tasks.Current = status, &task{}
-	n.guard.State = fence.State{Nonce: "g", Postmaster: fence.Postmaster{Running: true, PID: 7}}
+	n.guard.State = guardapi.State{Nonce: "g", Postmaster: guardapi.Postmaster{Running: true, PID: 7}}
 	return n, n.tasks.Current
 }
 

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -140,7 +140,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		return errors.Join(abandoned, err)
 	}
 	n.tracer.StartPhase(api.StepStart)
-	_, err = n.guard.Start(ctx, fence.StartRequest{
+	_, err = n.guard.Start(ctx, guardapi.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
 	})
@@ -161,8 +161,8 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 // classifyStartError classifies the error of a start that created no process. It is permanent, unless the guard refused
 // because of the lease or the remains of another server.
 func classifyStartError(ctx context.Context, err error) error {
-	for _, passes := range []error{fence.ErrRunning, fence.ErrNoEpoch, fence.ErrGuardLost, fence.ErrInUse,
-		fence.ErrWatchdog} {
+	for _, passes := range []error{guardapi.ErrRunning, guardapi.ErrNoEpoch, guardapi.ErrGuardLost, guardapi.ErrInUse,
+		guardapi.ErrWatchdog} {
 		if errors.Is(err, passes) {
 			return err
 		}

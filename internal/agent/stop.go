@@ -9,13 +9,13 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -108,7 +108,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	err = n.inbox.RunInLoop(ctx, func() error {
 		n.server.SetStatus(status)
 		n.recordEpochClosed()
-		if proof == fence.ProofShutdown && clean && kept == nil && d.target != cluster.RemotePrimary {
+		if proof == guardapi.ProofShutdown && clean && kept == nil && d.target != cluster.RemotePrimary {
 			unreleased = n.releaseLease(ctx, policy.Release{Target: d.target}, proof)
 		}
 		return nil
@@ -123,7 +123,7 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 		if err := n.guard.StopFastThenEscalate(ctx); err != nil {
 			return err
 		}
-	case proof == fence.ProofShutdown:
+	case proof == guardapi.ProofShutdown:
 		n.retryRelease(ctx, d.target, unreleased)
 		n.tracer.StartPhase(api.StepDrain)
 		if err := n.awaitArchiverAndSendersExit(ctx); err != nil {
@@ -192,7 +192,7 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 			if !n.lease.NeedsRelease() {
 				return nil // The earlier attempt succeeded.
 			}
-			return n.releaseLease(ctx, policy.Release{Target: target}, fence.ProofShutdown)
+			return n.releaseLease(ctx, policy.Release{Target: target}, guardapi.ProofShutdown)
 		})
 	}
 }
@@ -200,7 +200,7 @@ func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 // awaitArchiverAndSendersExit waits for the archiver and WAL senders to exit after the lease has been released. If no
 // member takes over, the standby that they wait for will not catch up, so they are terminated and this node can resume.
 func (n *Node) awaitArchiverAndSendersExit(ctx context.Context) error {
-	if err := n.guard.StopWithTimeout(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
+	if err := n.guard.StopWithTimeout(ctx, takeoverTimeout, guardapi.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	successor := n.store.NextLeaseHolder(ctx)
@@ -218,7 +218,7 @@ func (n *Node) awaitArchiverAndSendersExit(ctx context.Context) error {
 // fencePrimary forcibly stops the primary: a fast shutdown while there is time, then an immediate one, then SIGKILL. It
 // never waits for the DCS, SQL or the disk (invariant I21).
 func (n *Node) fencePrimary(ctx context.Context, epoch uint64, left time.Duration) error {
-	if err := n.guard.StopWithTimeout(ctx, min(max(left, 0), time.Second), fence.ModeFast); err != nil {
+	if err := n.guard.StopWithTimeout(ctx, min(max(left, 0), time.Second), guardapi.ModeFast); err != nil {
 		if err := n.guard.StopImmediate(ctx); err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (n *Node) stopPostgres(ctx context.Context, plan postgres.ShutdownPlan) err
 		drained()
 	})
 	defer cancel()
-	err := n.guard.StopWithTimeout(fast, sched.NoTimeout, fence.ModeFast)
+	err := n.guard.StopWithTimeout(fast, sched.NoTimeout, guardapi.ModeFast)
 	if err != nil && ctx.Err() == nil {
 		err = n.guard.StopImmediate(ctx)
 	}

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/journal"
@@ -19,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -182,7 +182,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 }
 
 // recordPostmasterExit records that the postmaster has exited, possibly in a crash.
-func (t *tasks) recordPostmasterExit(e fence.Event) {
+func (t *tasks) recordPostmasterExit(e guardapi.Event) {
 	if t.server.RecordExit(e) && e.Signal == 0 {
 		t.LastOutcome.crashedAt = t.host.Now()
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -49,7 +49,7 @@ func TestAgentKilled(t *testing.T) {
 				old.Kill()
 				old.Start()
 				back := rig.Eventually(t, 10*time.Second, "the agent responds", func() bool {
-					pid, _ := fence.AgentPID(t.Context(), old.DataDir+".pgregent")
+					pid, _ := guardclient.AgentPID(t.Context(), old.DataDir+".pgregent")
 					return pid != 0
 				})
 				if back > 800*time.Millisecond {

@@ -19,13 +19,13 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -59,9 +59,9 @@ type guard struct {
 	unbounded atomic.Bool
 }
 
-func (g *guard) State(ctx context.Context) (fence.State, error) {
+func (g *guard) State(ctx context.Context) (guardapi.State, error) {
 	s, err := g.Guard.State(ctx)
-	s.Bounded, s.Mechanisms = !g.unbounded.Load(), []fence.Mechanism{fence.MechanismDeadline}
+	s.Bounded, s.Mechanisms = !g.unbounded.Load(), []guardapi.Mechanism{guardapi.MechanismDeadline}
 	return s, err
 }
 
@@ -84,11 +84,12 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			var err error
 			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", AllowInvalidBootstrap: true, StateDir: tmpfsDir(t),
 				APIURL: "http://" + name + "/patroni", ConnURL: "postgres://" + name + ":5432/postgres",
-				Store: n.store, Postgres: fake, Guard: n.guard, Clock: clock, Bootstrap: settings,
+				Store: n.store, Postgres: fake, Clock: clock, Bootstrap: settings,
 				Peers:             rest.ClientOptions{Username: "member", Password: "secret", Transport: network{c, n}},
 				CertificateExpiry: map[string]time.Time{"restapi.certfile": time.Now().AddDate(1, 0, 0)},
 				Log:               slog.New(slog.DiscardHandler)})
 			require.NoError(t, err)
+			nodeaccess.Agent(n.Node).ReplaceGuard(n.guard)
 			n.handler = n.Handler(rest.Options{Username: "member", Password: "secret"})
 			c.nodes[name], fakes[name] = n, fake
 		}

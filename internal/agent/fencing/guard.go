@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -30,9 +30,9 @@ type Guard struct {
 	machine       Machine
 	fenceRequired bool // no primary may run unless the guard can enforce its deadline
 
-	fence.Client
+	guardapi.Client
 	generation int
-	fence.State
+	guardapi.State
 	Err error
 }
 
@@ -49,7 +49,7 @@ func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine,
 }
 
 // Connect connects to the guard for the first time.
-func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) error {
+func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(guardapi.Event)) error {
 	client, err := g.machine.OpenGuard(ctx)
 	if err == nil {
 		g.attach(runCtx, client, onEvent)
@@ -65,7 +65,7 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(fence.Event)) 
 // TriggerOrphanCleanup connects to a guard briefly, which makes it kill the PostgreSQL processes that a dead guard has
 // left, before the agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is
 // not nil, it uses that client instead and leaves it connected.
-func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client fence.Client) (busy bool) {
+func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client guardapi.Client) (busy bool) {
 	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if client == nil {
@@ -81,23 +81,23 @@ func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client fence.Client) (
 
 // attach makes client the node's guard and listens to its events until runCtx is done. Events from earlier guards are
 // dropped.
-func (g *Guard) attach(runCtx context.Context, client fence.Client, onEvent func(fence.Event)) {
+func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent func(guardapi.Event)) {
 	g.Client = client
 	g.generation++
 	nth := g.generation
-	g.machine.Listen(runCtx, client, func(e fence.Event) {
+	g.machine.Listen(runCtx, client, func(e guardapi.Event) {
 		g.host.Do(func() {
 			if g.generation != nth {
 				return
 			}
-			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
+			if e.Kind == guardapi.EventExit || e.Kind == guardapi.EventGuardLost {
 				g.writeTracker.RecordWritesStopped(g.host.Now())
 			}
-			hasStatus := e.Kind == fence.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
+			hasStatus := e.Kind == guardapi.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
 			if hasStatus && e.Code == 0 && e.Signal == 0 && !e.Fenced {
 				g.writeTracker.RecordCleanExit()
 			}
-			if e.Kind == fence.EventGuardLost {
+			if e.Kind == guardapi.EventGuardLost {
 				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
 			}
 			g.inbox.Post(func() {
@@ -160,7 +160,7 @@ func (g *Guard) ProcessView() policy.ProcessState {
 
 // RefreshState fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died
 // with it, and reports whether the guard is a new one.
-func (g *Guard) RefreshState(ctx context.Context, onEvent func(fence.Event)) (other bool) {
+func (g *Guard) RefreshState(ctx context.Context, onEvent func(guardapi.Event)) (other bool) {
 	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if g.Err != nil {
@@ -214,7 +214,7 @@ func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status
 		return g.Adopt(ctx, pid)
 	}); err != nil {
 		// ErrRunning means that the guard has a server of its own, which it started after its state was read.
-		if !errors.Is(err, fence.ErrRunning) {
+		if !errors.Is(err, guardapi.ErrRunning) {
 			g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
 		}
 		return false
@@ -227,7 +227,7 @@ func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status
 const CallTimeout = 500 * time.Millisecond
 
 // SetDeadline sets the deadline of the open epoch, with a timeout.
-func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
+func (g *Guard) SetDeadline(ctx context.Context, t guardapi.Term) error {
 	return sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
@@ -241,7 +241,7 @@ func (g *Guard) UnresponsiveRemedy() string {
 const DegradedRemedy = "provide the missing prerequisite (see docs/internals/arguments.md) and restart the agent and PostgreSQL"
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
-func (g *Guard) logFenceMechanisms(st fence.State) {
+func (g *Guard) logFenceMechanisms(st guardapi.State) {
 	g.log.Info("fencing is active", component.OmitEmptyAttrs("mechanisms", strings.Join(mechanismNames(st), ","),
 		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
@@ -250,7 +250,7 @@ func (g *Guard) logFenceMechanisms(st fence.State) {
 	}
 }
 
-func mechanismNames(st fence.State) []string {
+func mechanismNames(st guardapi.State) []string {
 	names := make([]string, len(st.Mechanisms))
 	for i, r := range st.Mechanisms {
 		names[i] = string(r)

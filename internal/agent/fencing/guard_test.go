@@ -10,15 +10,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 // refusedAdoption is a machine on which a postmaster runs, and whose guard refuses to adopt it.
 type refusedAdoption struct {
 	Machine
-	fence.Client
+	guardapi.Client
 	err error
 }
 
@@ -36,7 +36,7 @@ func (stoppedClock) WithTimeout(ctx context.Context, d time.Duration) (context.C
 // A task can start PostgreSQL between the loop's reading of the guard's state and its search for a postmaster. The warning
 // about a failed adoption would then tell the operator to restart a server that is fenced.
 func TestOwnPostmasterIsNotReportedAsForeign(t *testing.T) {
-	for err, wantWarning := range map[error]bool{fence.ErrRunning: false, errors.New("no pidfd"): true} {
+	for err, wantWarning := range map[error]bool{guardapi.ErrRunning: false, errors.New("no pidfd"): true} {
 		var log strings.Builder
 		r := refusedAdoption{err: err}
 		g := &Guard{host: stoppedClock{}, log: slog.New(slog.NewTextHandler(&log, nil)), machine: r, Client: r}
@@ -46,18 +46,18 @@ func TestOwnPostmasterIsNotReportedAsForeign(t *testing.T) {
 }
 
 type guardInState struct {
-	fence.Client
-	state fence.State
+	guardapi.Client
+	state guardapi.State
 	err   error
 }
 
-func (g guardInState) State(context.Context) (fence.State, error) { return g.state, g.err }
+func (g guardInState) State(context.Context) (guardapi.State, error) { return g.state, g.err }
 
 // A failed bootstrap is discarded only if the guard cannot have caused the failure.
 func TestAllowsPrimary(t *testing.T) {
 	const headStart = time.Second
 	allows := func(change func(*guardInState)) bool {
-		client := guardInState{state: fence.State{Nonce: "n", Open: true, Epoch: 3, Deadline: stoppedClock{}.Now() + 2*headStart}}
+		client := guardInState{state: guardapi.State{Nonce: "n", Open: true, Epoch: 3, Deadline: stoppedClock{}.Now() + 2*headStart}}
 		change(&client)
 		return (&Guard{host: stoppedClock{}, Client: client}).AllowsPrimary(t.Context(), "n", 3, headStart)
 	}

@@ -3,15 +3,15 @@ package fencing
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Machine provides access to the processes of the local machine.
 type Machine interface {
 	// OpenGuard connects to the guard, starting it if necessary.
-	OpenGuard(ctx context.Context) (fence.Client, error)
+	OpenGuard(ctx context.Context) (guardapi.Client, error)
 	// Listen starts to forward the guard's events to onEvent, until the guard exits or ctx is done.
-	Listen(ctx context.Context, g fence.Client, onEvent func(fence.Event))
+	Listen(ctx context.Context, g guardapi.Client, onEvent func(guardapi.Event))
 	// GuardAlive reports whether the guard process exists.
 	GuardAlive(pid int) bool
 	// FindPostmaster returns the postmaster that runs in the data directory.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Timeouts of a shutdown. Every step has one, because a suspended postmaster or a hung disk ignores the request (hazard
@@ -16,14 +16,14 @@ const (
 )
 
 // StopWithTimeout stops the server in the given mode, with a timeout.
-func (g *Guard) StopWithTimeout(ctx context.Context, timeout time.Duration, mode fence.Mode) error {
+func (g *Guard) StopWithTimeout(ctx context.Context, timeout time.Duration, mode guardapi.Mode) error {
 	g.writeTracker.RecordStopRequest(g.host.Now())
 	return sched.RunWithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
 // StopFastThenEscalate performs a fast shutdown and escalates if it times out.
 func (g *Guard) StopFastThenEscalate(ctx context.Context) error {
-	err := g.StopWithTimeout(ctx, FastShutdownTimeout, fence.ModeFast)
+	err := g.StopWithTimeout(ctx, FastShutdownTimeout, guardapi.ModeFast)
 	if err != nil && ctx.Err() == nil {
 		err = g.StopImmediate(ctx)
 	}
@@ -32,7 +32,7 @@ func (g *Guard) StopFastThenEscalate(ctx context.Context) error {
 
 // StopImmediate performs an immediate shutdown, and kills all processes if it times out.
 func (g *Guard) StopImmediate(ctx context.Context) error {
-	err := g.StopWithTimeout(ctx, immediateShutdownTimeout, fence.ModeImmediate)
+	err := g.StopWithTimeout(ctx, immediateShutdownTimeout, guardapi.ModeImmediate)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
@@ -43,5 +43,5 @@ func (g *Guard) StopImmediate(ctx context.Context) error {
 		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", timeoutErr)
 		g.killAll()
 	}
-	return g.Stop(ctx, fence.ModeKill)
+	return g.Stop(ctx, guardapi.ModeKill)
 }

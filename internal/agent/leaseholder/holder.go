@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
@@ -21,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
@@ -150,11 +150,11 @@ func (l *Holder) HasNoDeadline() bool {
 }
 
 // GuardTerm describes the open epoch to the guard, with a deadline that counts from sent.
-func (l *Holder) GuardTerm(deadline, sent time.Duration) fence.Term {
+func (l *Holder) GuardTerm(deadline, sent time.Duration) guardapi.Term {
 	// Use the lower ttl, as the policy does, while a changed ttl has not yet been written to the lease record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
-	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
+	return guardapi.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
 		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other),
 		Synchronous: l.config.SynchronousMode != ""}
 }

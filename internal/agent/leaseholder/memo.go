@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/format/versioned"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
-// guardMemo is the state that an agent leaves with its guard, in fence.Term.Memo. An agent that restarts during a DCS
+// guardMemo is the state that an agent leaves with its guard, in guardapi.Term.Memo. An agent that restarts during a DCS
 // outage uses it to request failsafe grants.
 type guardMemo struct {
 	lease.FailsafeMemo
@@ -40,7 +40,7 @@ func (l *Holder) MemberAPIURLs() map[string]string {
 // UpdateGuardMemo gives the guard the failsafe state that a restarted agent would need. It leaves the deadline
 // unchanged.
 func (l *Holder) UpdateGuardMemo(ctx context.Context) error {
-	if err := l.guard.SetDeadline(ctx, fence.Term{Epoch: l.Epoch(), Memo: l.encodeMemo(), MemoOnly: true}); err != nil {
+	if err := l.guard.SetDeadline(ctx, guardapi.Term{Epoch: l.Epoch(), Memo: l.encodeMemo(), MemoOnly: true}); err != nil {
 		return fmt.Errorf("pass the failsafe member list to the guard: %w", err)
 	}
 	return nil

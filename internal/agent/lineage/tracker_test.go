@@ -9,11 +9,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -21,7 +21,7 @@ import (
 // trackerOf returns a Tracker with an empty state, for a running server with the given status.
 func trackerOf(t *testing.T, status postgres.Status) *Tracker {
 	p := &Tracker{log: slog.New(slog.DiscardHandler), disk: stateDisk(t.TempDir()), server: &pgserver.Server{Status: status},
-		guard: &fencing.Guard{State: fence.State{Nonce: "g", Postmaster: fence.Postmaster{Running: true, PID: 7}}}}
+		guard: &fencing.Guard{State: guardapi.State{Nonce: "g", Postmaster: guardapi.Postmaster{Running: true, PID: 7}}}}
 	require.NoError(t, p.Open())
 	return p
 }

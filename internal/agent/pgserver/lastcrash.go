@@ -1,8 +1,8 @@
 package pgserver
 
 import (
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -18,7 +18,7 @@ func (s *Server) LastCrash() api.Crash { return s.crashes.last }
 
 // recordCrash records an exit that the agent has not requested, if it is a crash. A failed start is not, and neither is a
 // shutdown by the guard or by an operator.
-func (s *Server) recordCrash(e fence.Event) {
+func (s *Server) recordCrash(e guardapi.Event) {
 	hasFailed := e.Signal != 0 || e.Code != 0
 	isCrash := s.crashes.hasStarted && hasFailed && !e.Fenced
 	s.crashes.hasStarted = false

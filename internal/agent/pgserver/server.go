@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
@@ -18,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -95,7 +95,7 @@ func (s *Server) ExpectExit(yes bool) { s.exitExpected = yes }
 func (s *Server) ExpectExitOf(pid int) { s.exitExpected, s.stoppingPID = false, pid }
 
 // RecordExit records an exit of the postmaster and reports whether it was unexpected.
-func (s *Server) RecordExit(e fence.Event) bool {
+func (s *Server) RecordExit(e guardapi.Event) bool {
 	if s.exitExpected || e.PID != 0 && e.PID == s.stoppingPID {
 		return false
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // The guard can stop a primary while the loop waits for the DCS. The agent does not expect that exit, but it is no crash.
@@ -18,7 +18,7 @@ func TestExitByFenceIsNotLoggedAsCrash(t *testing.T) {
 	} {
 		var log strings.Builder
 		s := &Server{host: &manualClock{}, log: slog.New(slog.NewTextHandler(&log, nil))}
-		s.RecordExit(fence.Event{Kind: fence.EventExit, PID: 7, Code: 1, Fenced: fenced})
+		s.RecordExit(guardapi.Event{Kind: guardapi.EventExit, PID: 7, Code: 1, Fenced: fenced})
 		require.Contains(t, log.String(), want)
 	}
 }

@@ -3,7 +3,7 @@ package fencerules
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // agentLoss tracks the loss of the agent. A killed agent leaves a primary whose lease is not renewed: it would serve
@@ -55,9 +55,9 @@ func (m *Machine) closeEpochAfterAgentLoss(now time.Duration, children int) {
 }
 
 // respond responds to a request that waited for the server to exit or the epoch to close.
-func (m *Machine) respond(w stopWaiter, by Proof) {
+func (m *Machine) respond(w stopWaiter, by guardapi.Proof) {
 	if w.noRequester {
-		m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: w.epochToClose}}) // an agent may have connected meanwhile
+		m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventFenced, Epoch: w.epochToClose}}) // an agent may have connected meanwhile
 		return
 	}
 	m.emit(Respond{To: w.requester, Proof: by})

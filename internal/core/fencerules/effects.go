@@ -1,6 +1,10 @@
 package fencerules
 
-import "time"
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
+)
 
 // Effect is an action that the caller of a Machine must perform. The set of effects is closed.
 type Effect interface{ effect() }
@@ -8,7 +12,7 @@ type Effect interface{ effect() }
 // Effects on processes.
 type (
 	// SignalPostmaster requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
-	SignalPostmaster struct{ Mode Mode }
+	SignalPostmaster struct{ Mode guardapi.Mode }
 	// KillProcesses is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its
 	// descendants. Because a fork can race with it, it is repeated until SetOrphanCount reports that no process
 	// remains. SIGKILL also terminates stopped processes, and a process blocked on disk I/O never returns to user space
@@ -45,20 +49,20 @@ type (
 	ServerGone struct{}
 	// EpochClosed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the
 	// watchdog can be disarmed.
-	EpochClosed struct{ Proof Proof }
+	EpochClosed struct{ Proof guardapi.Proof }
 	// Respond responds to the requester of StopServer, CloseEpochGracefully or CloseEpoch, with the evidence that the
 	// server can acknowledge no more writes.
 	Respond struct {
 		To    any
-		Proof Proof
+		Proof guardapi.Proof
 	}
 	// ReleaseLease releases the lease of a closed epoch on behalf of an agent that was killed.
 	ReleaseLease struct {
 		Epoch uint64
-		Proof Proof
+		Proof guardapi.Proof
 	}
 	// PushEvent sends an event to the agent immediately.
-	PushEvent struct{ Event Event }
+	PushEvent struct{ Event guardapi.Event }
 )
 
 func (SignalPostmaster) effect()   {}

@@ -3,7 +3,7 @@ package fencerules
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // shutdownProgress is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started
@@ -42,7 +42,7 @@ func (m *Machine) IsFencing() bool { return m.escalation.stage != stageNone }
 
 // HasNoDeadline reports whether there is no deadline because the cluster is paused.
 func (m *Machine) HasNoDeadline(now time.Duration) bool {
-	return Term{Deadline: m.state.Deadline}.Paused(now)
+	return guardapi.Term{Deadline: m.state.Deadline}.Paused(now)
 }
 
 // ArmKernelTimer sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was
@@ -147,7 +147,7 @@ func (m *Machine) step(now time.Duration, children int) {
 		}
 		if !m.hasPrimary() {
 			m.closeEpoch(guardapi.ProofEmpty) // no primary runs in this epoch
-			m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
+			m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
 			return
 		}
 		if left := m.state.Deadline - now; left > 0 && m.tooManyToStopGracefully(children, left) {

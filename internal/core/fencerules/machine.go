@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Machine is the state machine of one guard. It is not safe for concurrent use.
@@ -17,12 +17,12 @@ type Machine struct {
 	kernelTimerAt        time.Duration // current setting of the kernel timer; 0 if cleared
 	clockJumps           []clockJump   // recent forward jumps of the wall clock
 	escalation           shutdownProgress
-	synchronous          bool         // Term.Synchronous of the last renewal
-	serverPresent        bool         // see ServerExitUnconfirmed
-	writingStandbySignal bool         // standby.signal is not written yet
-	watchingControlFile  bool         // pg_control is being watched
-	stopWaiters          []stopWaiter // requests waiting for the server to stop
-	closeProof           Proof        // how the last epoch's primary was shown to have stopped
+	synchronous          bool           // Term.Synchronous of the last renewal
+	serverPresent        bool           // see ServerExitUnconfirmed
+	writingStandbySignal bool           // standby.signal is not written yet
+	watchingControlFile  bool           // pg_control is being watched
+	stopWaiters          []stopWaiter   // requests waiting for the server to stop
+	closeProof           guardapi.Proof // how the last epoch's primary was shown to have stopped
 	agentLoss            agentLoss
 	effects              []Effect // accumulated for the current input
 }
@@ -74,21 +74,21 @@ func (m *Machine) takeEffects() []Effect {
 
 // CheckOpenEpoch returns the error that OpenEpoch would return: ErrRunning if a primary of an earlier epoch is still
 // running, or ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
-func (m *Machine) CheckOpenEpoch(t Term) error {
+func (m *Machine) CheckOpenEpoch(t guardapi.Term) error {
 	p := m.state.Postmaster
 	unclaimed := p.Epoch == 0 && m.escalation.stage == stageNone
 	if m.HasLiveProcesses() && p.Primary && !unclaimed {
-		return fmt.Errorf("%w: a primary of epoch %d", ErrRunning, p.Epoch)
+		return fmt.Errorf("%w: a primary of epoch %d", guardapi.ErrRunning, p.Epoch)
 	}
 	if t.Epoch <= m.state.Epoch {
-		return fmt.Errorf("%w: epoch %d must be greater than %d", ErrNoEpoch, t.Epoch, m.state.Epoch)
+		return fmt.Errorf("%w: epoch %d must be greater than %d", guardapi.ErrNoEpoch, t.Epoch, m.state.Epoch)
 	}
 	return nil
 }
 
 // OpenEpoch opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See
 // CheckOpenEpoch for the errors.
-func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
+func (m *Machine) OpenEpoch(now time.Duration, t guardapi.Term) ([]Effect, error) {
 	if err := m.CheckOpenEpoch(t); err != nil {
 		return nil, err
 	}
@@ -109,12 +109,12 @@ func (m *Machine) OpenEpoch(now time.Duration, t Term) ([]Effect, error) {
 
 // ExtendDeadline moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open
 // or its deadline has passed.
-func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
+func (m *Machine) ExtendDeadline(now time.Duration, t guardapi.Term) ([]Effect, error) {
 	if !m.state.Open || t.Epoch != m.state.Epoch {
-		return nil, fmt.Errorf("%w: epoch %d", ErrNoEpoch, t.Epoch)
+		return nil, fmt.Errorf("%w: epoch %d", guardapi.ErrNoEpoch, t.Epoch)
 	}
 	if now >= m.state.Deadline {
-		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
+		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", guardapi.ErrNoEpoch, t.Epoch)
 	}
 	m.state.Memo = t.Memo
 	if t.MemoOnly {
@@ -138,10 +138,10 @@ func (m *Machine) ExtendDeadline(now time.Duration, t Term) ([]Effect, error) {
 // CheckEpoch returns ErrNoEpoch unless the epoch is open and its deadline has not passed.
 func (m *Machine) CheckEpoch(now time.Duration, epoch uint64) error {
 	if !m.state.Open || epoch != m.state.Epoch {
-		return fmt.Errorf("%w: epoch %d is not open", ErrNoEpoch, epoch)
+		return fmt.Errorf("%w: epoch %d is not open", guardapi.ErrNoEpoch, epoch)
 	}
 	if now >= m.state.Deadline {
-		return fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, epoch)
+		return fmt.Errorf("%w: the deadline of epoch %d has passed", guardapi.ErrNoEpoch, epoch)
 	}
 	return nil
 }
@@ -167,9 +167,9 @@ func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error
 func (m *Machine) CheckStart() error {
 	switch {
 	case m.HasLiveProcesses():
-		return ErrRunning
+		return guardapi.ErrRunning
 	case m.writingStandbySignal:
-		return fmt.Errorf("%w: standby.signal is still being written after the previous server exited; try again", ErrRunning)
+		return fmt.Errorf("%w: standby.signal is still being written after the previous server exited; try again", guardapi.ErrRunning)
 	}
 	return nil
 }
@@ -188,7 +188,7 @@ func (m *Machine) BeforePrimaryStart(now time.Duration, epoch uint64) ([]Effect,
 
 // PostmasterStarted records that a postmaster was started. epoch is used only for a primary.
 func (m *Machine) PostmasterStarted(pid int, primary bool, epoch uint64) []Effect {
-	m.setPostmaster(Postmaster{Running: true, PID: pid, Primary: primary})
+	m.setPostmaster(guardapi.Postmaster{Running: true, PID: pid, Primary: primary})
 	if primary {
 		m.state.Postmaster.Epoch = epoch
 		m.admitClients()
@@ -199,11 +199,11 @@ func (m *Machine) PostmasterStarted(pid int, primary bool, epoch uint64) []Effec
 
 // PostmasterAdopted records that the guard has taken charge of a postmaster that it did not start.
 func (m *Machine) PostmasterAdopted(pid int, primary bool) []Effect {
-	m.setPostmaster(Postmaster{Running: true, PID: pid, Adopted: true, Primary: primary})
+	m.setPostmaster(guardapi.Postmaster{Running: true, PID: pid, Adopted: true, Primary: primary})
 	return m.takeEffects()
 }
 
-func (m *Machine) setPostmaster(p Postmaster) {
+func (m *Machine) setPostmaster(p guardapi.Postmaster) {
 	m.setShutdownProgress(shutdownProgress{})
 	m.serverPresent = true
 	m.state.Postmaster = p
@@ -254,7 +254,7 @@ func (m *Machine) StandbySignalDone(pid int, written bool) {
 }
 
 // deadlineMinusClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
-func (m *Machine) deadlineMinusClockJumps(now time.Duration, t Term) time.Duration {
+func (m *Machine) deadlineMinusClockJumps(now time.Duration, t guardapi.Term) time.Duration {
 	for _, l := range m.clockJumps {
 		if t.Sent != 0 && t.Sent < l.at && !t.Paused(now) {
 			t.Deadline -= l.amount
@@ -275,6 +275,6 @@ func (m *Machine) ClockJumped(now, by time.Duration) []Effect {
 		return nil
 	}
 	m.setDeadline(now, m.state.Deadline-by)
-	m.emit(PushEvent{Event{Kind: guardapi.EventClockJump, Epoch: m.state.Epoch, By: by}})
+	m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventClockJump, Epoch: m.state.Epoch, By: by}})
 	return m.takeEffects()
 }

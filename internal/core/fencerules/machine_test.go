@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // held opens an epoch at 0 s with a deadline of 10 s and a head start of 1 s.
@@ -180,30 +181,30 @@ func TestCounts(t *testing.T) {
 // A restarted agent can recover everything it needs from State (rule R11).
 func TestState(t *testing.T) {
 	m := fencerules.New(1)
-	_, err := m.OpenEpoch(0, fencerules.Term{Epoch: 3, Deadline: 10 * time.Second, HeadStart: time.Second})
+	_, err := m.OpenEpoch(0, guardapi.Term{Epoch: 3, Deadline: 10 * time.Second, HeadStart: time.Second})
 	require.NoError(t, err)
 	m.PostmasterStarted(7, true, 3)
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
-		Postmaster: fencerules.Postmaster{Running: true, PID: 7, Primary: true, Epoch: 3}}, m.State())
+		Postmaster: guardapi.Postmaster{Running: true, PID: 7, Primary: true, Epoch: 3}}, m.State())
 	m.StandbySignalDone(7, true)
 	require.True(t, m.State().Postmaster.StandbySignalWritten)
-	m.PostmasterExited(fencerules.Exit{PID: 7, Signal: 9})
+	m.PostmasterExited(guardapi.Exit{PID: 7, Signal: 9})
 	m.SetOrphanCount(time.Second, 2)
 	require.Equal(t, 2, m.State().Orphans)
 	require.True(t, m.HasLiveProcesses())
 	m.SetOrphanCount(time.Second, 0)
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
-		Postmaster: fencerules.Postmaster{PID: 7, StandbySignalWritten: true}, LastExit: fencerules.Exit{PID: 7, Signal: 9}}, m.State())
+		Postmaster: guardapi.Postmaster{PID: 7, StandbySignalWritten: true}, LastExit: guardapi.Exit{PID: 7, Signal: 9}}, m.State())
 }
 
 // The epoch is closed as soon as the last process of a fenced primary exits. Otherwise an agent that asks at that
 // moment would fence again.
 func TestEpochClosesWithLastProcess(t *testing.T) {
 	m := fencerules.New(2)
-	_, err := m.OpenEpoch(0, fencerules.Term{Epoch: 1, Deadline: 10 * time.Second, HeadStart: time.Second})
+	_, err := m.OpenEpoch(0, guardapi.Term{Epoch: 1, Deadline: 10 * time.Second, HeadStart: time.Second})
 	require.NoError(t, err)
 	m.PostmasterStarted(101, true, 1)
-	m.PostmasterExited(fencerules.Exit{PID: 101})
+	m.PostmasterExited(guardapi.Exit{PID: 101})
 	m.SetOrphanCount(10*time.Second, 0)
 	require.False(t, m.State().Open)
 }

@@ -11,10 +11,9 @@
 package fencerules
 
 import (
-	"errors"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Timing of the shutdown sequence. Fencing completes within lease.FenceBound of the deadline; lease.Validity relies on
@@ -41,32 +40,14 @@ const maxProcessesForImmediateStop = 50
 // page faults, took 17 ms; a tenth of that is typical. SIGKILL costs an eighth as much.
 const sessionExitCost = 20 * time.Millisecond
 
-// Errors returned by a Machine; test for them with errors.Is.
-var (
-	ErrRunning = errors.New("a postmaster or one of its child processes is still running")
-	ErrNoEpoch = errors.New("the epoch is not open, or its deadline has passed")
-)
-
-// Types that the machine shares with the agent. Package guardapi documents them.
-//
-//nolint:revive // The comment applies to the whole group.
-type (
-	Mode       = guardapi.Mode
-	Term       = guardapi.Term
-	Postmaster = guardapi.Postmaster
-	Exit       = guardapi.Exit
-	Proof      = guardapi.Proof
-	Event      = guardapi.Event
-)
-
 // State is the observable state of a Machine.
 type State struct {
 	Epoch      uint64 // the last epoch opened; 0 before the first
 	Open       bool
 	Deadline   time.Duration
 	HeadStart  time.Duration // how long before Deadline the fast shutdown starts
-	Postmaster Postmaster
+	Postmaster guardapi.Postmaster
 	Orphans    int // processes that outlived the postmaster
-	LastExit   Exit
+	LastExit   guardapi.Exit
 	Memo       string // Term.Memo as last sent by an agent
 }

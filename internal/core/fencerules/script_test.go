@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // guard runs a Machine against a simulated server and records the effects with their times.
@@ -89,7 +90,7 @@ func (g *guard) command(words []string) error {
 	case "proved": // pg_control says "shut down"
 		g.apply(g.m.CleanShutdownObserved(g.now))
 	case "stop":
-		g.apply(g.m.StopServer(g.now, g.count(), fencerules.Mode(last), "stop"))
+		g.apply(g.m.StopServer(g.now, g.count(), guardapi.Mode(last), "stop"))
 	case "retire":
 		g.apply(g.m.CloseEpochGracefully(g.now, g.count(), epoch, "retire"))
 	case "close":
@@ -129,7 +130,7 @@ func (g *guard) duration(s string) time.Duration {
 func (g *guard) term(words []string) error {
 	epoch, err := strconv.ParseUint(words[1], 10, 64)
 	require.NoError(g.t, err)
-	term := fencerules.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, NoCandidates: g.noCandidates}
+	term := guardapi.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, NoCandidates: g.noCandidates}
 	if len(words) > 5 {
 		term.Sent = g.duration(words[5])
 	}
@@ -180,7 +181,7 @@ func (g *guard) advanceTo(until time.Duration) {
 // settle reports exited processes, as the guard's loop does after every event.
 func (g *guard) settle() {
 	if s := g.m.State().Postmaster; s.Running && !g.running {
-		g.apply(g.m.PostmasterExited(fencerules.Exit{PID: g.pid}))
+		g.apply(g.m.PostmasterExited(guardapi.Exit{PID: g.pid}))
 	}
 	left := 0
 	if !g.running {

@@ -3,17 +3,17 @@ package fencerules
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // StopServer signals the server and emits Respond to requester once all its processes have exited. children is the
 // number of the postmaster's children; it is needed only if NeedsChildCount returns true.
-func (m *Machine) StopServer(now time.Duration, children int, mode Mode, requester any) []Effect {
+func (m *Machine) StopServer(now time.Duration, children int, mode guardapi.Mode, requester any) []Effect {
 	m.stopServer(now, children, mode, stopWaiter{requester: requester})
 	return m.takeEffects()
 }
 
-func (m *Machine) stopServer(now time.Duration, children int, mode Mode, w stopWaiter) {
+func (m *Machine) stopServer(now time.Duration, children int, mode guardapi.Mode, w stopWaiter) {
 	if !m.HasLiveProcesses() {
 		m.respond(w, guardapi.ProofEmpty)
 		return
@@ -45,7 +45,7 @@ func (m *Machine) CloseEpochGracefully(now time.Duration, children int, epoch ui
 	return m.takeEffects()
 }
 
-func (m *Machine) stopAndCloseEpoch(now time.Duration, children int, mode Mode, w stopWaiter) {
+func (m *Machine) stopAndCloseEpoch(now time.Duration, children int, mode guardapi.Mode, w stopWaiter) {
 	switch {
 	case !m.state.Open || w.epochToClose != m.state.Epoch:
 		m.respond(w, m.closeProof) // already closed
@@ -62,7 +62,7 @@ func (m *Machine) stopAndCloseEpoch(now time.Duration, children int, mode Mode, 
 
 // closeEpoch closes the epoch permanently. The caller guarantees that no write of it can still be acknowledged. If an
 // agent is connected, it releases the lease itself.
-func (m *Machine) closeEpoch(by Proof) {
+func (m *Machine) closeEpoch(by guardapi.Proof) {
 	m.state.Open, m.closeProof = false, by
 	m.emit(EpochClosed{Proof: by})
 	if m.agentLoss.graceEndsAt != 0 {
@@ -115,11 +115,11 @@ func (m *Machine) CleanShutdownObserved(now time.Duration) []Effect {
 }
 
 // PostmasterExited records that the postmaster has exited.
-func (m *Machine) PostmasterExited(e Exit) []Effect {
+func (m *Machine) PostmasterExited(e guardapi.Exit) []Effect {
 	m.state.Postmaster.Running = false
 	m.state.LastExit = e
 	fenced := m.IsFencing() && m.state.Open && m.state.Postmaster.Primary
-	m.emit(PushEvent{Event{Kind: guardapi.EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal, Fenced: fenced}})
+	m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventExit, PID: e.PID, Code: e.Code, Signal: e.Signal, Fenced: fenced}})
 	return m.takeEffects()
 }
 
@@ -143,9 +143,9 @@ func (m *Machine) onAllProcessesExited(now time.Duration) {
 	m.setKernelTimer(0)
 	m.emit(ServerGone{})
 	m.watchingControlFile = false
-	m.state.Postmaster = Postmaster{PID: m.state.Postmaster.PID, StandbySignalWritten: m.state.Postmaster.StandbySignalWritten}
+	m.state.Postmaster = guardapi.Postmaster{PID: m.state.Postmaster.PID, StandbySignalWritten: m.state.Postmaster.StandbySignalWritten}
 	m.emit(AdmitAllClients{})
-	m.emit(PushEvent{Event{Kind: guardapi.EventEmpty}})
+	m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventEmpty}})
 	for _, w := range m.stopWaiters {
 		if w.epochToClose != 0 && w.epochToClose == m.state.Epoch {
 			m.closeEpoch(guardapi.ProofEmpty)
@@ -155,6 +155,6 @@ func (m *Machine) onAllProcessesExited(now time.Duration) {
 	m.stopWaiters = nil
 	if m.state.Open && now >= m.state.Deadline {
 		m.closeEpoch(guardapi.ProofEmpty)
-		m.emit(PushEvent{Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
+		m.emit(PushEvent{guardapi.Event{Kind: guardapi.EventFenced, Epoch: m.state.Epoch}})
 	}
 }

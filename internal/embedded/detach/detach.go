@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
@@ -28,7 +28,7 @@ func StopAgent(ctx context.Context, stateDir string) (pid int, err error) {
 	}
 	// The guard accepts only its own user. The signal is sent as that user too, because the guard chooses the process.
 	err = fileowner.RunAsOwner(stateDir, func() (err error) {
-		if pid, err = fence.AgentPID(ctx, stateDir); err != nil || pid == 0 {
+		if pid, err = guardclient.AgentPID(ctx, stateDir); err != nil || pid == 0 {
 			return err
 		}
 		if err := SignalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {

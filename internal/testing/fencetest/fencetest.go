@@ -16,12 +16,12 @@ import (
 	"syscall"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Guard implements the methods of fence.Guard that the HA loop uses. It is safe for concurrent use.
+// Guard implements the methods of guardclient.Guard that the HA loop uses. It is safe for concurrent use.
 type Guard struct {
 	// OnPromote, if not nil, is called by AllowPromote, and can reject the promotion with an error. Set it before first
 	// use.
@@ -32,25 +32,25 @@ type Guard struct {
 
 	mu           sync.Mutex
 	refuseEpochs bool
-	state        fence.State
-	events       chan fence.Event
+	state        guardapi.State
+	events       chan guardapi.Event
 }
 
 // New returns a guard for a server that is not running yet. clock is the clock of the deadlines; use dcs.ProcessClock
 // inside a testing/synctest bubble. nonce identifies this guard.
 func New(f *fakepg.Fake, clock dcs.Clock, nonce string) *Guard {
-	return &Guard{server: f, clock: clock, state: fence.State{Nonce: nonce, BootID: "boot"},
-		events: make(chan fence.Event, 64)}
+	return &Guard{server: f, clock: clock, state: guardapi.State{Nonce: nonce, BootID: "boot"},
+		events: make(chan guardapi.Event, 64)}
 }
 
 // Events reports postmaster exits. The channel is never closed.
-func (g *Guard) Events() <-chan fence.Event { return g.events }
+func (g *Guard) Events() <-chan guardapi.Event { return g.events }
 
 // Close does nothing; the guard keeps running.
 func (g *Guard) Close() error { return nil }
 
 // State enforces the deadline and returns the current state.
-func (g *Guard) State(context.Context) (fence.State, error) {
+func (g *Guard) State(context.Context) (guardapi.State, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.enforceDeadline()
@@ -75,33 +75,33 @@ func (g *Guard) isEpochOpen(epoch uint64) bool {
 	return g.state.Open && g.state.Epoch == epoch
 }
 
-// Start starts the server. For a primary it returns fence.ErrNoEpoch unless req.Epoch is open.
-func (g *Guard) Start(_ context.Context, req fence.StartRequest) (int, error) {
+// Start starts the server. For a primary it returns guardapi.ErrNoEpoch unless req.Epoch is open.
+func (g *Guard) Start(_ context.Context, req guardapi.StartRequest) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if open := g.isEpochOpen(req.Epoch); req.Primary && !open {
-		return 0, fence.ErrNoEpoch
+		return 0, guardapi.ErrNoEpoch
 	}
 	p, err := g.server.Launch(postgres.Command{Path: req.Path, Args: req.Args})
 	if err != nil {
 		return 0, err
 	}
-	g.state.Postmaster = fence.Postmaster{Running: true, PID: p.PID(), Primary: req.Primary, Epoch: req.Epoch}
+	g.state.Postmaster = guardapi.Postmaster{Running: true, PID: p.PID(), Primary: req.Primary, Epoch: req.Epoch}
 	go func() {
 		<-p.Exited()
-		g.events <- fence.Event{Kind: fence.EventExit, PID: p.PID(), Signal: int(p.KilledBy())}
+		g.events <- guardapi.Event{Kind: guardapi.EventExit, PID: p.PID(), Signal: int(p.KilledBy())}
 	}()
 	return p.PID(), nil
 }
 
 // Stop stops the server and waits until it has exited or ctx is done.
-func (g *Guard) Stop(ctx context.Context, mode fence.Mode) error {
+func (g *Guard) Stop(ctx context.Context, mode guardapi.Mode) error {
 	p := g.server.Process()
 	if p == nil {
 		return nil
 	}
-	p.Signal(map[fence.Mode]syscall.Signal{fence.ModeFast: syscall.SIGINT, fence.ModeImmediate: syscall.SIGQUIT,
-		fence.ModeKill: syscall.SIGKILL}[mode])
+	p.Signal(map[guardapi.Mode]syscall.Signal{guardapi.ModeFast: syscall.SIGINT, guardapi.ModeImmediate: syscall.SIGQUIT,
+		guardapi.ModeKill: syscall.SIGKILL}[mode])
 	select {
 	case <-p.Exited():
 		return nil
@@ -115,12 +115,12 @@ func (g *Guard) Adopt(context.Context, int) error {
 	return errors.New("a simulated server cannot be adopted")
 }
 
-// OpenEpoch opens an epoch. It returns fence.ErrNoEpoch unless the epoch is higher than all earlier ones.
-func (g *Guard) OpenEpoch(_ context.Context, t fence.Term) error {
+// OpenEpoch opens an epoch. It returns guardapi.ErrNoEpoch unless the epoch is higher than all earlier ones.
+func (g *Guard) OpenEpoch(_ context.Context, t guardapi.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t.Epoch <= g.state.Epoch || g.refuseEpochs {
-		return fence.ErrNoEpoch
+		return guardapi.ErrNoEpoch
 	}
 	g.state.Epoch, g.state.Open, g.state.Deadline = t.Epoch, true, t.Deadline
 	return nil
@@ -133,12 +133,12 @@ func (g *Guard) RefuseEpochs(on bool) {
 	g.refuseEpochs = on
 }
 
-// Extend moves the deadline of the open epoch. It returns fence.ErrNoEpoch if t.Epoch is not open or has expired.
-func (g *Guard) Extend(_ context.Context, t fence.Term) error {
+// Extend moves the deadline of the open epoch. It returns guardapi.ErrNoEpoch if t.Epoch is not open or has expired.
+func (g *Guard) Extend(_ context.Context, t guardapi.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.isEpochOpen(t.Epoch) {
-		return fence.ErrNoEpoch
+		return guardapi.ErrNoEpoch
 	}
 	g.state.Memo = t.Memo
 	if !t.MemoOnly {
@@ -147,12 +147,12 @@ func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	return nil
 }
 
-// CloseEpochGracefully performs a fast shutdown, closes the epoch and returns fence.ProofEmpty.
-func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	if err := g.Stop(ctx, fence.ModeFast); err != nil {
+// CloseEpochGracefully performs a fast shutdown, closes the epoch and returns guardapi.ProofEmpty.
+func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
+	if err := g.Stop(ctx, guardapi.ModeFast); err != nil {
 		return "", err
 	}
-	return fence.ProofEmpty, g.CloseEpoch(ctx, epoch)
+	return guardapi.ProofEmpty, g.CloseEpoch(ctx, epoch)
 }
 
 // CloseEpoch closes the epoch. Unlike the real guard, it does not kill the server.
@@ -165,7 +165,7 @@ func (g *Guard) CloseEpoch(_ context.Context, epoch uint64) error {
 	return nil
 }
 
-// AllowPromote lets the server become a primary. It returns fence.ErrNoEpoch if the epoch is not open.
+// AllowPromote lets the server become a primary. It returns guardapi.ErrNoEpoch if the epoch is not open.
 func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 	if g.OnPromote != nil {
 		if err := g.OnPromote(); err != nil {
@@ -175,13 +175,13 @@ func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.isEpochOpen(epoch) {
-		return fence.ErrNoEpoch
+		return guardapi.ErrNoEpoch
 	}
 	g.state.Postmaster.Primary, g.state.Postmaster.Epoch = true, epoch
 	return nil
 }
 
-// Shutdown implements fence.Client.
+// Shutdown implements guardapi.Client.
 func (g *Guard) Shutdown(context.Context) error { return nil }
 
 // SimulateRestart simulates a guard restart: it kills the server and continues with the given nonce and no epoch.
@@ -191,6 +191,6 @@ func (g *Guard) SimulateRestart(nonce string) {
 	if p := g.server.Process(); p != nil {
 		p.Signal(syscall.SIGKILL)
 	}
-	g.state = fence.State{Nonce: nonce, BootID: g.state.BootID,
+	g.state = guardapi.State{Nonce: nonce, BootID: g.state.BootID,
 		PreviousNonces: append(slices.Clone(g.state.PreviousNonces), g.state.Nonce)}
 }

@@ -141,7 +141,7 @@ func codeBugs() []codeBug {
 			"if !v.Lease.isReleased() || end <= at {", "if true {",
 			focus("switchover", "freeze-receiver")},
 		{"a Patroni member takes over with missing WAL", "internal/agent/stop.go",
-			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",
+			"if proof == guardapi.ProofShutdown && clean && kept == nil &&", "if proof == guardapi.ProofShutdown && clean &&",
 			sim.Options{Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
 				Only: true}},
 		{"a crashed primary gives up its unsent WAL", "internal/core/policy/crash.go", "\tend := v.Server.Branch.End\n\tfor ",

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // guard is one instance of the guard process: the postmaster's parent, which holds the nonce, epoch and deadline and
@@ -106,9 +106,9 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		switch e := e.(type) {
 		case fencerules.SignalPostmaster:
 			if n.w.hasBug(BugEarlyRelease) && g.agent == nil && g.hasOpenEpoch() {
-				g.startLeaseReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: fence.ProofShutdown})
+				g.startLeaseReleaser(fencerules.ReleaseLease{Epoch: g.epoch(), Proof: guardapi.ProofShutdown})
 			}
-			if e.Mode == fence.ModeFast {
+			if e.Mode == guardapi.ModeFast {
 				n.pgFastShutdown(g.serverGeneration)
 			} else {
 				n.pgQuit(g.serverGeneration, "immediate shutdown")
@@ -128,7 +128,7 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 		case fencerules.EpochClosed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
 		case fencerules.Respond:
-			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(fence.Proof))(e.Proof) })
+			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(guardapi.Proof))(e.Proof) })
 		case fencerules.ReleaseLease:
 			g.startLeaseReleaser(e)
 		case fencerules.PushEvent:
@@ -240,7 +240,7 @@ func (g *guard) die(why string) {
 	if n.pg.parentGuard == g && !n.w.hasBug(BugNoDeathSignal) {
 		n.pgQuit(n.pg.generation, "stopped by the parent death signal")
 	}
-	n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
+	n.notifyAgent(guardapi.Event{Kind: guardapi.EventGuardLost})
 }
 
 // randomSignalDelay returns a random delay for the delivery of a signal.

@@ -6,15 +6,15 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/fencerules"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // hostProcesses gives an agent access to its host's guard and processes.
 type hostProcesses struct{ a *agent }
 
-func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
+func (m hostProcesses) OpenGuard(ctx context.Context) (guardapi.Client, error) {
 	m.a.checkSchedulerYielded("Machine.OpenGuard")
 	n := m.a.n
 	for {
@@ -29,13 +29,13 @@ func (m hostProcesses) OpenGuard(ctx context.Context) (fence.Client, error) {
 		c := &guardClient{m.a, n.guard}
 		// A guard that the previous agent told to exit no longer responds.
 		if err := c.runInGuard(ctx, func(done func()) { c.g.onAgentConnected(m.a); done() }); !errors.Is(err,
-			fence.ErrGuardLost) {
+			guardapi.ErrGuardLost) {
 			return c, err
 		}
 	}
 }
 
-func (m hostProcesses) Listen(_ context.Context, _ fence.Client, onEvent func(fence.Event)) {
+func (m hostProcesses) Listen(_ context.Context, _ guardapi.Client, onEvent func(guardapi.Event)) {
 	m.a.onGuardEvent = onEvent
 }
 
@@ -53,7 +53,7 @@ func (m hostProcesses) KillAll() error {
 }
 
 // notifyAgent delivers a guard event to the agent without delay.
-func (n *Node) notifyAgent(e fence.Event) {
+func (n *Node) notifyAgent(e guardapi.Event) {
 	if a := n.agent; a != nil {
 		a.postAfter(0, func() {
 			if a.onGuardEvent != nil {
@@ -73,7 +73,7 @@ type guardClient struct {
 // runInGuard runs do in the guard and waits until it calls done. A frozen guard handles the request when it resumes.
 func (c *guardClient) runInGuard(ctx context.Context, do func(done func())) error {
 	if c.g.dead {
-		return fence.ErrGuardLost
+		return guardapi.ErrGuardLost
 	}
 	responded := false
 	c.g.run(func() {
@@ -83,7 +83,7 @@ func (c *guardClient) runInGuard(ctx context.Context, do func(done func())) erro
 	case c.a.host.block(ctx, noTimeout, func() bool { return responded || c.g.dead }) && responded:
 		return nil
 	case c.g.dead:
-		return fence.ErrGuardLost
+		return guardapi.ErrGuardLost
 	}
 	return ctx.Err()
 }
@@ -96,12 +96,12 @@ func (c *guardClient) call(ctx context.Context, check func() error) (err error) 
 	return err
 }
 
-func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
+func (c *guardClient) State(ctx context.Context) (s guardapi.State, err error) {
 	c.a.checkSchedulerYielded("Guard.State")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
-		s = fence.State{
+		s = guardapi.State{
 			PID: n.guardCount, Nonce: g.nonce, PreviousNonces: n.guardNonces[:len(n.guardNonces)-1],
 			BootID: n.host + "#" + strconv.Itoa(n.bootCount), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline, Memo: r.Memo,
 			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Adopted,
@@ -111,7 +111,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 	return s, err
 }
 
-func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
+func (c *guardClient) Start(ctx context.Context, req guardapi.StartRequest) (pid int, err error) {
 	c.a.checkSchedulerYielded("Guard.Start")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
@@ -119,7 +119,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			return err
 		}
 		if n.pg.state != pgStopped || len(n.orphanedBackends) > 0 {
-			return fence.ErrRunning
+			return guardapi.ErrRunning
 		}
 		if req.Primary {
 			effects, err := g.rules.BeforePrimaryStart(n.clock(), req.Epoch)
@@ -135,7 +135,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 			n.lastExitErr = refused
 			n.pg.generation++
 			g.onPostmasterStarted(n.pg.generation, s)
-			g.applyEffectsAndReportProcesses(g.rules.PostmasterExited(fence.Exit{PID: n.pg.generation, Code: 1}))
+			g.applyEffectsAndReportProcesses(g.rules.PostmasterExited(guardapi.Exit{PID: n.pg.generation, Code: 1}))
 		}
 		return nil
 	})
@@ -144,15 +144,15 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 
 // callAsync runs a request that the guard responds to on completion.
 func (c *guardClient) callAsync(ctx context.Context,
-	request func(now time.Duration, requester any) []fencerules.Effect) (proof fence.Proof, err error) {
+	request func(now time.Duration, requester any) []fencerules.Effect) (proof guardapi.Proof, err error) {
 	err = c.runInGuard(ctx, func(done func()) {
-		respond := func(p fence.Proof) { proof = p; done() }
+		respond := func(p guardapi.Proof) { proof = p; done() }
 		c.g.applyEffectsAndReportProcesses(request(c.a.n.clock(), respond))
 	})
 	return proof, err
 }
 
-func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
+func (c *guardClient) Stop(ctx context.Context, mode guardapi.Mode) error {
 	c.a.checkSchedulerYielded("Guard.Stop")
 	_, err := c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
 		return c.g.rules.StopServer(now, 0, mode, requester)
@@ -160,7 +160,7 @@ func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
 	return err
 }
 
-func (c *guardClient) CloseEpochGracefully(ctx context.Context, epoch uint64) (fence.Proof, error) {
+func (c *guardClient) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
 	c.a.checkSchedulerYielded("Guard.CloseEpochGracefully")
 	c.a.n.pg.stoppingForHandover = true
 	return c.callAsync(ctx, func(now time.Duration, requester any) []fencerules.Effect {
@@ -182,7 +182,7 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if g.rules.HasLiveProcesses() || n.pg.state == pgStopped || n.pg.generation != pid {
-			return fence.ErrRunning
+			return guardapi.ErrRunning
 		}
 		g.serverGeneration = pid
 		g.applyEffectsAndReportProcesses(g.rules.PostmasterAdopted(pid, n.pg.isPrimary))
@@ -190,7 +190,7 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 	})
 }
 
-func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
+func (c *guardClient) OpenEpoch(ctx context.Context, t guardapi.Term) error {
 	c.a.checkSchedulerYielded("Guard.OpenEpoch")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
@@ -203,7 +203,7 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 	})
 }
 
-func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
+func (c *guardClient) Extend(ctx context.Context, t guardapi.Term) error {
 	c.a.checkSchedulerYielded("Guard.Extend")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
@@ -233,13 +233,13 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 	})
 }
 
-func (c *guardClient) Events() <-chan fence.Event { return nil }
+func (c *guardClient) Events() <-chan guardapi.Event { return nil }
 
 func (c *guardClient) Shutdown(ctx context.Context) error {
 	c.a.checkSchedulerYielded("Guard.Shutdown")
 	return c.call(ctx, func() error {
 		if c.g.rules.HasLiveProcesses() {
-			return fence.ErrRunning
+			return guardapi.ErrRunning
 		}
 		c.a.n.removeGuard()
 		return nil
@@ -257,7 +257,7 @@ func (c *guardClient) Close() error {
 
 // recordGrantDeadline records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
 // requested before the node learned of a lower ttl, and last for the ttl in the record.
-func (w *World) recordGrantDeadline(n *Node, t fence.Term) {
+func (w *World) recordGrantDeadline(n *Node, t guardapi.Term) {
 	ttl := n.writeEntitlement.ttl // The record may already be that of a successor that the standbys have elected.
 	if rec, _ := w.parseLeaseRecord(n.currentStore().item(lease.KeyLease).Value); rec.Epoch <= t.Epoch {
 		ttl = time.Duration(rec.TTL)

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/fence"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -30,10 +30,10 @@ type agent struct {
 	node         *ha.Node // nil for Patroni
 	patroni      *patroni // nil for pgregent
 	store        *storeClient
-	guard        *guard            // the connected guard
-	onGuardEvent func(fence.Event) // receives the guard's events
-	onDCSChange  func(record bool) // receives DCS change notifications
-	loadingPages []context.Context // of all calls of LoadPages
+	guard        *guard               // the connected guard
+	onGuardEvent func(guardapi.Event) // receives the guard's events
+	onDCSChange  func(record bool)    // receives DCS change notifications
+	loadingPages []context.Context    // of all calls of LoadPages
 
 	lastReason             policy.Reason
 	lastDetail             string

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -110,7 +110,7 @@ func TestGuardFences(t *testing.T) {
 	n := standby(w, "a", initialWALRecord("1"))
 	n.pgStop(func() {})
 	w.Run(time.Second)
-	term := fence.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
+	term := guardapi.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
 	require.NoError(t, n.guard.applyEffectsAndReturnErr(n.guard.rules.OpenEpoch(n.clock(), term)))
 	n.writeEntitlement = writePermission{epoch: 1, validUntil: n.guard.deadline()}
 	n.pgStart(startParams{parentGuard: n.guard, asPrimary: true, epoch: 1}, func(error) {})
@@ -123,7 +123,7 @@ func TestGuardFences(t *testing.T) {
 	if n.Writable() || n.guard.hasOpenEpoch() {
 		t.Error("the server is writable or the epoch is open after the deadline")
 	}
-	require.ErrorIs(t, n.guard.applyEffectsAndReturnErr(n.guard.rules.OpenEpoch(n.clock(), term)), fence.ErrNoEpoch,
+	require.ErrorIs(t, n.guard.applyEffectsAndReturnErr(n.guard.rules.OpenEpoch(n.clock(), term)), guardapi.ErrNoEpoch,
 		"a closed epoch was opened again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -440,7 +440,7 @@ func (n *Node) onPostmasterExit(why string) {
 	for _, f := range old.onExit {
 		f()
 	}
-	gone := fence.Exit{PID: old.generation}
+	gone := guardapi.Exit{PID: old.generation}
 	if why != "stopped" && n.lastExitErr == nil {
 		gone.Signal = 9
 	}

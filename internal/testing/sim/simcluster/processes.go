@@ -3,7 +3,7 @@ package simcluster
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -49,7 +49,7 @@ func (n *Node) removeGuard() bool {
 	if n.guard != nil {
 		n.guard.dead = true
 		n.guard = nil
-		n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
+		n.notifyAgent(guardapi.Event{Kind: guardapi.EventGuardLost})
 	}
 	return was
 }

@@ -35,7 +35,7 @@ func (g *guard) startLeaseReleaser(e fencerules.ReleaseLease) {
 	a := &agent{process: process{n: n}, w: w}
 	a.host, a.store = &coroutineHost{p: &a.process}, &storeClient{a: a, dcs: g.agentStore}
 	n.releaser = a
-	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
+	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: string(e.Proof)}
 	a.host.Go(func() {
 		gen, _ := a.host.WithTimeout(context.Background(), 20*time.Second)
 		for a.host.sleep(gen, w.randomDuration(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {

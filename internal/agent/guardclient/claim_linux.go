@@ -1,4 +1,4 @@
-package fence
+package guardclient
 
 import (
 	"context"
@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // dataDirClaimTimeout is how long to wait for the previous agent of a data directory to exit.
@@ -46,7 +49,7 @@ func lockDataDirForAgent(ctx context.Context, dataDir string) (release func(), e
 		case timedOut:
 			return nil, fmt.Errorf("fence: %w: the data directory %s is in use by the agent with PID %d; "+
 				"stop that agent, or give each member its own data directory",
-				ErrInUse, dataDir, holder)
+				guardapi.ErrInUse, dataDir, holder)
 		}
 		select {
 		case <-ctx.Done():
@@ -100,7 +103,7 @@ func dataDirLockHolderPID(name *net.UnixAddr) int {
 		return 0
 	}
 	defer func() { _ = conn.Close() }()
-	cred, err := peerCredentials(conn)
+	cred, err := osproc.PeerCredentials(conn)
 	if err != nil || int(cred.Uid) != os.Geteuid() {
 		return -1
 	}

@@ -1,4 +1,5 @@
-package fence
+// Package guardclient starts the guard of package fence, and is the agent's connection to it.
+package guardclient
 
 import (
 	"bufio"
@@ -14,10 +15,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
 // Config specifies the guard's directory and how to start it.
@@ -25,34 +27,28 @@ type Config struct {
 	// Dir holds the guard's socket, lock file and log. It must be private to this node, and is created with mode 0700.
 	Dir string
 	// Program is the command that starts a guard. If it is empty, the current executable is started again; its main
-	// function must call Main first.
+	// function must call fence.Main first.
 	Program []string
-	Options Options
+	Options fence.Options
 	Log     *slog.Logger // nil discards messages
 }
 
-// File names in Config.Dir, and the environment variable that tells a process to run as the guard.
-const (
-	socketName     = "guard.sock"
-	lockFileName   = "guard.lock"
-	logFileName    = "guard.log"
-	noncesFileName = "guard.nonces"
-	maxNonces      = 32
-	guardEnv       = "PGREGENT_GUARD_DIR"
-)
+// logFileName is the file in Config.Dir that receives the guard's output.
+const logFileName = "guard.log"
 
-// mainCalled records that Main was called, so this executable can serve as the guard.
-var mainCalled atomic.Bool
+// ErrNoMain is returned by Open if the executable would have to be the guard, but has not called fence.Main.
+var ErrNoMain = errors.New("the executable cannot run as the guard because its main function does not call " +
+	"fence.Main(): call it first in main, or configure a separate guard program")
 
 // Guard is the agent's connection to its guard. It is safe for concurrent use.
 type Guard struct {
 	conn           net.Conn
 	releaseDataDir func() // releases the claim on the data directory
-	events         chan Event
+	events         chan guardapi.Event
 
 	mu             sync.Mutex
 	lastRequestID  uint64
-	pendingReplies map[uint64]chan reply
+	pendingReplies map[uint64]chan guardapi.Reply
 	disconnected   bool
 }
 
@@ -60,13 +56,13 @@ type Guard struct {
 //
 // A guard serves one agent at a time; a second agent gets ErrInUse with the process ID of the first. Open returns
 // ErrVersion if a guard from another version, with an incompatible protocol, is still running PostgreSQL. It returns
-// ErrNoMain if c.Program is empty and Main was not called. On systems other than Linux, the error matches
+// ErrNoMain if c.Program is empty and fence.Main was not called. On systems other than Linux, the error matches
 // [errors.ErrUnsupported].
 func Open(ctx context.Context, c Config) (*Guard, error) {
 	if !osproc.Supported {
 		return nil, fmt.Errorf("fence: start a guard: %w", osproc.ErrUnsupported)
 	}
-	if len(c.Program) == 0 && !mainCalled.Load() {
+	if len(c.Program) == 0 && !guardapi.MainCalled.Load() {
 		return nil, ErrNoMain // otherwise the program would start itself recursively
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
@@ -76,7 +72,7 @@ func Open(ctx context.Context, c Config) (*Guard, error) {
 	var err error
 	for range 5 {
 		var g *Guard
-		if g, err = connectOrSpawnGuard(ctx, c); !errors.Is(err, ErrGuardLost) {
+		if g, err = connectOrSpawnGuard(ctx, c); !errors.Is(err, guardapi.ErrGuardLost) {
 			return g, err
 		}
 	}
@@ -102,33 +98,22 @@ func connectOrSpawnGuard(ctx context.Context, c Config) (_ *Guard, err error) {
 			return nil, fmt.Errorf("fence: the guard did not start, see %s: %w", filepath.Join(c.Dir, logFileName), err)
 		}
 	}
-	g := &Guard{conn: conn, releaseDataDir: release, events: make(chan Event, 64), pendingReplies: map[uint64]chan reply{}}
+	g := &Guard{conn: conn, releaseDataDir: release, events: make(chan guardapi.Event, 64), pendingReplies: map[uint64]chan guardapi.Reply{}}
 	go g.readLoop()
-	if _, err := g.call(ctx, request{Op: opHello, Version: protocolVersion, Options: &c.Options}); err != nil {
+	if _, err := g.call(ctx, guardapi.Request{Op: guardapi.OpHello, Version: guardapi.ProtocolVersion, Options: &c.Options}); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
 	return g, nil
 }
 
-// dialGuard connects through a descriptor of the directory, so that a long path does not exceed the socket address
-// limit.
 func dialGuard(dir string) (net.Conn, error) {
 	var conn net.Conn
-	err := withSocketPath(dir, func(path string) (err error) {
+	err := guardapi.WithSocketPath(dir, func(path string) (err error) {
 		conn, err = net.DialTimeout("unix", path, time.Second)
 		return err
 	})
 	return conn, err
-}
-
-func withSocketPath(dir string, f func(path string) error) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = d.Close() }()
-	return f(fmt.Sprintf("/proc/self/fd/%d/%s", d.Fd(), socketName))
 }
 
 // spawnGuard starts a guard in its own session, so that it survives the agent's exit and signals to its process group.
@@ -147,7 +132,7 @@ func spawnGuard(c Config) error {
 	}
 	defer func() { _ = out.Close() }()
 	cmd := exec.Command(program[0], program[1:]...) // no CommandContext: the guard outlives every context of the agent
-	cmd.Env = append(withoutSecrets(os.Environ()), guardEnv+"="+c.Dir)
+	cmd.Env = append(withoutSecrets(os.Environ()), guardapi.DirEnv+"="+c.Dir)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, "/"
 	cmd.SysProcAttr = osproc.Attr{NewSession: true}.SysProcAttr()
 	if err := cmd.Start(); err != nil {
@@ -162,7 +147,7 @@ func spawnGuard(c Config) error {
 func withoutSecrets(environ []string) []string {
 	return slices.DeleteFunc(environ, func(kv string) bool {
 		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
-			strings.HasPrefix(kv, guardEnv+"=")
+			strings.HasPrefix(kv, guardapi.DirEnv+"=")
 	})
 }
 
@@ -187,9 +172,9 @@ func waitForGuard(ctx context.Context, dir string) (net.Conn, error) {
 // readLoop dispatches replies and events until the connection closes.
 func (g *Guard) readLoop() {
 	s := bufio.NewScanner(g.conn)
-	s.Buffer(make([]byte, 4096), maxMessageSize)
+	s.Buffer(make([]byte, 4096), guardapi.MaxMessageSize)
 	for s.Scan() {
-		var r reply
+		var r guardapi.Reply
 		if json.Unmarshal(s.Bytes(), &r) != nil {
 			break
 		}
@@ -213,12 +198,12 @@ func (g *Guard) readLoop() {
 	}
 	g.mu.Unlock()
 	g.releaseDataDir() // a new guard may be opened soon
-	g.pushEvent(Event{Kind: EventGuardLost})
+	g.pushEvent(guardapi.Event{Kind: guardapi.EventGuardLost})
 	close(g.events)
 }
 
 // pushEvent drops the event if the channel is full. State remains authoritative.
-func (g *Guard) pushEvent(e Event) {
+func (g *Guard) pushEvent(e guardapi.Event) {
 	select {
 	case g.events <- e:
 	default:
@@ -227,10 +212,10 @@ func (g *Guard) pushEvent(e Event) {
 
 // Events returns the guard's notifications. Events are dropped while 64 are unread. The channel is closed after
 // EventGuardLost.
-func (g *Guard) Events() <-chan Event { return g.events }
+func (g *Guard) Events() <-chan guardapi.Event { return g.events }
 
 // sendRequest assigns the next ID to a request and sends it. g.mu must be held.
-func (g *Guard) sendRequest(r request) (id uint64, err error) {
+func (g *Guard) sendRequest(r guardapi.Request) (id uint64, err error) {
 	g.lastRequestID++
 	r.ID = g.lastRequestID
 	b, err := json.Marshal(r)
@@ -241,26 +226,26 @@ func (g *Guard) sendRequest(r request) (id uint64, err error) {
 	return r.ID, err
 }
 
-func (g *Guard) call(ctx context.Context, r request) (reply, error) {
-	ch := make(chan reply, 1)
+func (g *Guard) call(ctx context.Context, r guardapi.Request) (guardapi.Reply, error) {
+	ch := make(chan guardapi.Reply, 1)
 	g.mu.Lock()
 	if g.disconnected {
 		g.mu.Unlock()
-		return reply{}, ErrGuardLost
+		return guardapi.Reply{}, guardapi.ErrGuardLost
 	}
 	id, err := g.sendRequest(r)
 	g.pendingReplies[id] = ch
 	g.mu.Unlock()
 	if err != nil {
-		return reply{}, fmt.Errorf("%w: %w", ErrGuardLost, err)
+		return guardapi.Reply{}, fmt.Errorf("%w: %w", guardapi.ErrGuardLost, err)
 	}
 	select {
 	case got, ok := <-ch:
 		if !ok {
-			return reply{}, ErrGuardLost
+			return guardapi.Reply{}, guardapi.ErrGuardLost
 		}
 		if got.Error != "" {
-			if e := errorCodes()[got.Code]; e != nil {
+			if e := guardapi.ErrorCodes()[got.Code]; e != nil {
 				if detail, repeats := strings.CutPrefix(got.Error, e.Error()); repeats {
 					return got, fmt.Errorf("fence: %w%s", e, detail)
 				}
@@ -273,7 +258,7 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 		g.mu.Lock()
 		delete(g.pendingReplies, id)
 		g.mu.Unlock()
-		return reply{}, fmt.Errorf("fence: wait for the guard's response to the %s request: %w", r.Op, ctx.Err())
+		return guardapi.Reply{}, fmt.Errorf("fence: wait for the guard's response to the %s request: %w", r.Op, ctx.Err())
 	}
 }
 
@@ -284,21 +269,21 @@ func AgentPID(ctx context.Context, dir string) (int, error) {
 	if err != nil {
 		return 0, nil
 	}
-	g := &Guard{conn: conn, releaseDataDir: func() {}, events: make(chan Event, 64), pendingReplies: map[uint64]chan reply{}}
+	g := &Guard{conn: conn, releaseDataDir: func() {}, events: make(chan guardapi.Event, 64), pendingReplies: map[uint64]chan guardapi.Reply{}}
 	go g.readLoop()
 	defer func() { _ = conn.Close() }()
-	r, err := g.call(ctx, request{Op: opState})
-	if errors.Is(err, ErrInUse) {
+	r, err := g.call(ctx, guardapi.Request{Op: guardapi.OpState})
+	if errors.Is(err, guardapi.ErrInUse) {
 		return r.PID, nil
 	}
 	return 0, err
 }
 
 // State returns the guard's current state.
-func (g *Guard) State(ctx context.Context) (State, error) {
-	r, err := g.call(ctx, request{Op: opState})
+func (g *Guard) State(ctx context.Context) (guardapi.State, error) {
+	r, err := g.call(ctx, guardapi.Request{Op: guardapi.OpState})
 	if err != nil {
-		return State{}, err
+		return guardapi.State{}, err
 	}
 	return *r.State, nil
 }
@@ -306,35 +291,35 @@ func (g *Guard) State(ctx context.Context) (State, error) {
 // Start starts a postmaster as a child of the guard. It returns ErrRunning while any process of an earlier server
 // remains, regardless of who started it. For a primary it returns ErrNoEpoch unless req.Epoch is open and its deadline
 // has not passed.
-func (g *Guard) Start(ctx context.Context, req StartRequest) (pid int, err error) {
-	r, err := g.call(ctx, request{Op: opStart, Start: &req})
+func (g *Guard) Start(ctx context.Context, req guardapi.StartRequest) (pid int, err error) {
+	r, err := g.call(ctx, guardapi.Request{Op: guardapi.OpStart, Start: &req})
 	return r.PID, err
 }
 
 // Stop stops the postmaster and waits until all its processes have exited. If ctx is done first, the signal has still
 // been sent.
-func (g *Guard) Stop(ctx context.Context, mode Mode) error {
-	_, err := g.call(ctx, request{Op: opStop, Mode: mode})
+func (g *Guard) Stop(ctx context.Context, mode guardapi.Mode) error {
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpStop, Mode: mode})
 	return err
 }
 
 // OpenEpoch opens an epoch, which must be higher than all earlier ones, and sets its first deadline. It returns
 // ErrRunning if a primary of another epoch is still running, and ErrWatchdog if a required watchdog is unusable. The
 // epoch is not opened in either case.
-func (g *Guard) OpenEpoch(ctx context.Context, t Term) error {
-	_, err := g.call(ctx, request{Op: opOpen, Term: &t})
+func (g *Guard) OpenEpoch(ctx context.Context, t guardapi.Term) error {
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpOpen, Term: &t})
 	return err
 }
 
 // Extend moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if the epoch is closed.
-func (g *Guard) Extend(ctx context.Context, t Term) error {
-	_, err := g.call(ctx, request{Op: opExtend, Term: &t})
+func (g *Guard) Extend(ctx context.Context, t guardapi.Term) error {
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpExtend, Term: &t})
 	return err
 }
 
 // Adopt puts the guard in charge of a postmaster of the data directory that it did not start. See Postmaster.Adopted.
 func (g *Guard) Adopt(ctx context.Context, pid int) error {
-	_, err := g.call(ctx, request{Op: opAdopt, PID: pid})
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpAdopt, PID: pid})
 	return err
 }
 
@@ -342,35 +327,35 @@ func (g *Guard) Adopt(ctx context.Context, pid int) error {
 // there is proof that the server can no longer acknowledge a write, and returns that proof. With ProofShutdown, the
 // postmaster may still be waiting for its archiver and walsenders; Stop waits for it to exit. If ctx is done first, the
 // signal has been sent and the epoch may still be open.
-func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (Proof, error) {
-	r, err := g.call(ctx, request{Op: opRetire, Epoch: epoch})
+func (g *Guard) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
+	r, err := g.call(ctx, guardapi.Request{Op: guardapi.OpRetire, Epoch: epoch})
 	return r.Proof, err
 }
 
 // CloseEpoch closes the epoch permanently. If its primary is still running, CloseEpoch kills it and waits until all its
 // processes have exited.
 func (g *Guard) CloseEpoch(ctx context.Context, epoch uint64) error {
-	_, err := g.call(ctx, request{Op: opClose, Epoch: epoch})
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpClose, Epoch: epoch})
 	return err
 }
 
 // AllowPromote marks the running replica as a primary of the open epoch, so that the guard stops it at the lease
 // deadline. Call it before the promotion.
 func (g *Guard) AllowPromote(ctx context.Context, epoch uint64) error {
-	_, err := g.call(ctx, request{Op: opPromote, Epoch: epoch})
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpPromote, Epoch: epoch})
 	return err
 }
 
 // Shutdown tells the guard to exit. It returns ErrRunning if a server is running.
 func (g *Guard) Shutdown(ctx context.Context) error {
-	_, err := g.call(ctx, request{Op: opShutdown})
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpShutdown})
 	return err
 }
 
 // Close disconnects from the guard, which keeps running. A clean disconnect does not trigger Options.AwaitAgent.
 func (g *Guard) Close() error {
 	g.mu.Lock()
-	_, _ = g.sendRequest(request{Op: opLeave}) // fails only if the guard is gone
+	_, _ = g.sendRequest(guardapi.Request{Op: guardapi.OpLeave}) // fails only if the guard is gone
 	g.mu.Unlock()
 	g.releaseDataDir()
 	return g.conn.Close()

@@ -1,6 +1,6 @@
-// Package guardapi defines the values that an agent and its guard exchange. Package fence has an alias for each of them,
-// so programs need not import it. It is separate because the guard's state machine uses them too, and must not depend on
-// the operating system.
+// Package guardapi defines the values that an agent and its guard exchange, and how the agent finds
+// the guard. The guard is in package fence, its state machine in package fencerules, and the agent's connection in
+// package guardclient.
 package guardapi
 
 import "time"

@@ -1,8 +1,8 @@
-package fence
+package guardapi
 
 import "context"
 
-// Client is the part of [Guard] that a node uses. Tests replace it with a fake; see ha.Config.Guard.
+// Client is a node's connection to its guard. Package guardclient implements it, and tests replace it with a fake.
 type Client interface {
 	// State returns the guard's current state.
 	State(ctx context.Context) (State, error)

@@ -1,0 +1,61 @@
+package guardapi
+
+// StartRequest describes a postmaster to start.
+type StartRequest struct {
+	Path string   `json:"path"`
+	Args []string `json:"args"` // without the program name
+	Env  []string `json:"env"`
+	Dir  string   `json:"dir"` // the data directory
+	Log  string   `json:"log"` // file that output is appended to; empty: the guard's own output
+	// Primary starts the server as a primary: the guard removes standby.signal first. Epoch must be open and its
+	// deadline must not have passed.
+	Primary bool   `json:"primary"`
+	Epoch   uint64 `json:"epoch"`
+}
+
+// The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard
+// also checks the peer's credentials. The agent's first request is "hello".
+const (
+	ProtocolVersion = 3
+	MaxMessageSize  = 1 << 20
+)
+
+// Requests.
+const (
+	OpHello    = "hello"
+	OpState    = "state"
+	OpStart    = "start"
+	OpStop     = "stop"
+	OpOpen     = "open"
+	OpExtend   = "extend"
+	OpPromote  = "promote"
+	OpAdopt    = "adopt"
+	OpRetire   = "retire"
+	OpClose    = "close"
+	OpLeave    = "leave"
+	OpShutdown = "shutdown"
+)
+
+// Request is what the agent sends.
+type Request struct {
+	ID      uint64        `json:"id"`
+	Op      string        `json:"op"`
+	Version int           `json:"version,omitempty"` // for OpHello
+	Options any           `json:"options,omitempty"` // for OpHello: a fence.Options
+	Start   *StartRequest `json:"start,omitempty"`
+	Mode    Mode          `json:"mode,omitempty"`
+	Term    *Term         `json:"term,omitempty"`  // for OpOpen and OpExtend
+	Epoch   uint64        `json:"epoch,omitempty"` // for OpPromote, OpRetire and OpClose
+	PID     int           `json:"pid,omitempty"`   // for OpAdopt
+}
+
+// Reply is what the guard sends: a response or an event.
+type Reply struct {
+	ID    uint64 `json:"id,omitempty"`
+	Code  string `json:"code,omitempty"`
+	Error string `json:"error,omitempty"`
+	PID   int    `json:"pid,omitempty"`
+	Proof Proof  `json:"proof,omitempty"`
+	State *State `json:"state,omitempty"`
+	Event *Event `json:"event,omitempty"`
+}
