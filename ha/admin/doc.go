@@ -10,7 +10,7 @@
 // line. [LoadOptions.Backends] adds direct access to the file's DCS.
 //
 // Operations on the files of the member on this machine, such as a restore of the embedded DCS, are in package
-// [github.com/pgregent/pgregent/ha/admin/embeddeddcs].
+// [github.com/pgregent/pgregent/internal/embedded/embeddeddcs].
 //
 // # Observing
 //

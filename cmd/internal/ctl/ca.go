@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 )
 
 // caRotationStep is the command for a step in the replacement of the CA.

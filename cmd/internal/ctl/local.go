@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 )
 
 // This file supports the commands that act on the member on this machine.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 )
 
 // memberCommand returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.

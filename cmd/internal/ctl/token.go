@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 )
 
 // tokenResult is the JSON form of a token. Only token create knows the token itself.

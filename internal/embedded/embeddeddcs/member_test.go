@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/admin/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
