@@ -117,7 +117,7 @@ func (h *history) describePreviousLeaderRejoin(last, next term) string {
 
 // bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It
 // returns 0 if there are none or the number is unknown.
-func (a *Divergence) bytesBeyond(from wal.Position) int64 {
+func bytesBeyond(a *Divergence, from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0
 	}
@@ -195,8 +195,8 @@ func (h *history) assessLoss(last, next term) Loss {
 	case keptItsData && rejoin.Divergence.Bytes == 0 && next.firstEpoch != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s rejoined, and %s had all of its WAL",
 			last.member, next.member)}
-	case rejoin != nil && rejoin.Divergence.bytesBeyond(from) > 0:
-		bytes := rejoin.Divergence.bytesBeyond(from)
+	case rejoin != nil && bytesBeyond(rejoin.Divergence, from) > 0:
+		bytes := bytesBeyond(rejoin.Divergence, from)
 		where := "next to the data directory of " + last.member
 		if !rejoin.Divergence.Recloned {
 			where = fmt.Sprintf("on %s in %s", last.member, rejoin.Divergence.SavedTo)

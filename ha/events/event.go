@@ -8,26 +8,30 @@ import (
 )
 
 // Values of Event.Kind. Members exchange events and keep them on disk, so these values and the JSON names in this
-// file are a stored format.
+// file are a stored format. The log has further kinds, which serve `pgregent explain`; a program should ignore them.
 const (
 	Started          = "started"           // the member's agent started
 	AgentStopped     = "agent-stopped"     // the agent shut down gracefully
 	BecamePrimary    = "became-primary"    // the member began to accept writes
 	StoppedWrites    = "stopped-writes"    // the member stopped accepting writes
-	ContinuedPrimary = "continued-primary" // the member kept accepting writes while its agent was down, or into a new epoch
-	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
 	Follows          = "follows"           // the member follows Other, which accepts writes
 	NoLeader         = "no-leader"         // the member sees no leader
+	DCSUnreachable   = "dcs-unreachable"   // the member could not reach the DCS from Since to At
+	Paused           = "paused"            // the cluster is paused as of At, or was paused from Since to At
+	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
+)
+
+// Further values of events.Event.Kind, which serve the incident report. They are a stored format.
+const (
+	ContinuedPrimary = "continued-primary" // the member kept accepting writes while its agent was down, or into a new epoch
+	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
 	Promoted         = "promoted"          // the `history` key shows that Other, a failed or Patroni member, created Timeline
 	Operation        = "operation"         // a state transition completed; see rest.Operation
 	Decided          = "decided"           // a decision during a state transition
-	DCSUnreachable   = "dcs-unreachable"   // the member could not reach the DCS from Since to At
-	Paused           = "paused"            // the cluster is paused as of At, or was paused from Since to At
 	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
 	Restored         = "restored"          // a restore in place to the target in Detail was committed, and began Timeline
 	RestoreAbandoned = "restore-abandoned" // a restore in place was abandoned in its cutover; Detail says why
 	StandbyCluster   = "standby-cluster"   // the cluster is a standby cluster as of At
-	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
 // Reasons for a stop that no decision caused.

@@ -1,12 +1,8 @@
-// Package events defines the members' event logs and builds incident reports from them: which member was the leader
-// when, how long the cluster accepted no writes, why, and what was lost.
+// Package events defines the entries of a member's event log. Each member records its own actions and observations, using
+// its own clock. It records nothing while it is down, so no single log is complete.
 //
-// Each member records its own actions and observations, using its own clock. No single log is complete, because a
-// member records nothing while it is down. A report therefore merges the logs of all members and states how certain
-// each conclusion is.
-//
-// ha.Node.Subscribe delivers a member's new [Event] values; the field Kind holds the kind of each. To build a report,
-// collect the events of all members from GET /events and pass them to [Reconstruct].
+// ha.Node.Subscribe delivers a member's new [Event] values, and GET /events returns the earlier ones. `pgregent explain`
+// merges the logs of all members into a report on past outages.
 package events
 
 import (
