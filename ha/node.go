@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
@@ -45,7 +44,7 @@ func New(c Config) (*Node, error) {
 	}
 	config.OnEvent = subscribers.publish
 	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
-	config.Judge = func(ctx context.Context, o api.ClusterObservation) health.Verdict {
+	config.Judge = func(ctx context.Context, o api.ClusterObservation) api.Verdict {
 		return check.EvaluateObservation(ctx, diagnostics, o)
 	}
 	var inPlace *backups.InPlace

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // peerClient calls the REST API of other members with the credentials and certificates of the latest configuration. It
@@ -78,7 +78,7 @@ func (p *peerClient) OpenUpgradeStream(ctx context.Context, apiURL, id string) (
 }
 
 // Events returns a member's recent events.
-func (p *peerClient) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+func (p *peerClient) Events(ctx context.Context, apiURL string, since time.Time, newest int) (eventlog.Lines, error) {
 	return p.credentials.Load().client.Events(ctx, apiURL, since, newest)
 }
 

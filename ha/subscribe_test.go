@@ -6,16 +6,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 func TestSlowSubscriberIsNotifiedOfGap(t *testing.T) {
 	s := newSubscribers()
 	received := s.add(t.Context())
 	for range 2 * subscriptionBuffer {
-		s.publish(events.Event{Kind: events.Decided})
+		s.publish(events.Event{Kind: eventlog.Decided})
 	}
 	for range subscriptionBuffer {
-		require.Equal(t, events.Decided, (<-received).Kind)
+		require.Equal(t, eventlog.Decided, (<-received).Kind)
 	}
 	s.publish(events.Event{Kind: events.BecamePrimary})
 	s.closeAll()

@@ -2,7 +2,6 @@ package exec_test
 
 import (
 	"fmt"
-	"log"
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/exec"
@@ -14,13 +13,4 @@ func Example() {
 	scripts := exec.New(map[callbacks.Action]string{callbacks.OnRoleChange: "/usr/local/bin/notify --channel dba"})
 	fmt.Println("retried after a failure:", !scripts.Options().NoRetry)
 	// Output: retried after a failure: false
-}
-
-func ExampleSplit() {
-	words, err := exec.Split(`notify --message "role changed"`)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Printf("%q\n", words)
-	// Output: ["notify" "--message" "role changed"]
 }

@@ -1,5 +1,5 @@
 // Package exec provides a Callback that runs scripts the way Patroni does: the configured command line, followed by the
-// action, the role and the cluster name as arguments. Run executes other configured command lines in the same way.
+// action, the role and the cluster name as arguments.
 //
 // No shell is involved. To keep passwords from scripts, environment variables named PATRONI_* and PG*PASS*, except
 // PGPASSFILE, are removed. Each script runs in its own process group, which is killed on timeout.
@@ -7,18 +7,13 @@ package exec
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 )
 
 // Scripts is a Callback that runs the command line configured for an event's action. It is safe for concurrent use.
@@ -30,7 +25,8 @@ type Scripts struct {
 
 var _ callbacks.Callback = (*Scripts)(nil)
 
-// New returns a Callback that runs commands. See Split for their syntax.
+// New returns a Callback that runs commands. A command is split into words as by a shell, with quotes and
+// backslashes, but nothing is expanded.
 func New(commands map[callbacks.Action]string) *Scripts { return &Scripts{commands: commands} }
 
 // Set replaces the command lines and their timeout. With a timeout of 0, a script runs until a newer event replaces it.
@@ -50,9 +46,9 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	if strings.TrimSpace(line) == "" {
 		return nil
 	}
-	call, cancel := WithTimeout(ctx, limit)
+	call, cancel := cmdline.WithTimeout(ctx, limit)
 	defer cancel()
-	err := Run(call, line, string(e.Action), string(e.Role), e.Scope)
+	err := cmdline.Run(call, line, string(e.Action), string(e.Role), e.Scope)
 	switch {
 	case err == nil:
 		return nil
@@ -65,118 +61,4 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 // Options implements callbacks.Callback. As in Patroni, a script runs once for each event, including reloads.
 func (s *Scripts) Options() callbacks.Options {
 	return callbacks.Options{Name: "scripts", NoRetry: true}
-}
-
-// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A timeout of 0 or less disables the
-// timeout.
-func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	if timeout <= 0 {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v and was killed", timeout))
-}
-
-// Run executes a command line with additional arguments and waits for it to exit. See Split for the syntax. If ctx is
-// canceled, the process group is killed and the error wraps the context's cause. If the program fails, the error
-// includes its exit status. Its output goes to the standard error of the calling process.
-func Run(ctx context.Context, line string, args ...string) error {
-	words, err := parseCommandLine(line)
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
-	cmd.Env = scriptEnv(os.Environ())
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	cmd.SysProcAttr = osproc.Attr{NewGroup: true}.SysProcAttr()
-	if osproc.Supported { // Other systems kill only the program itself, not its children.
-		cmd.Cancel = func() error { return osproc.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	}
-	cmd.WaitDelay = time.Second
-	err = cmd.Start()
-	if err == nil {
-		osproc.ResetPriority(cmd.Process.Pid)
-		err = cmd.Wait()
-	}
-	if err != nil {
-		if cause := context.Cause(ctx); cause != nil {
-			return fmt.Errorf("%s: %w", words[0], cause)
-		}
-		return fmt.Errorf("%s: %w", words[0], err)
-	}
-	return nil
-}
-
-// Check returns an error if Run could not start the command line, because the line is invalid, or because the program or
-// its interpreter is missing or not executable. It runs nothing.
-func Check(line string) error {
-	words, err := parseCommandLine(line)
-	if err != nil {
-		return err
-	}
-	return osproc.CheckProgram(words[0])
-}
-
-// parseCommandLine is like Split, but requires a program.
-func parseCommandLine(line string) ([]string, error) {
-	words, err := Split(line)
-	if err == nil && len(words) == 0 {
-		err = errors.New("no program specified")
-	}
-	if err != nil {
-		// Omit the command line: it may contain a password, and errors are visible without authentication.
-		return nil, fmt.Errorf("invalid script command: %w", err)
-	}
-	return words, nil
-}
-
-func scriptEnv(environ []string) []string {
-	return slices.DeleteFunc(environ, func(kv string) bool {
-		name, _, _ := strings.Cut(kv, "=")
-		return strings.HasPrefix(name, "PATRONI_") || name == "NOTIFY_SOCKET" ||
-			strings.HasPrefix(name, "PG") && strings.Contains(name, "PASS") && name != "PGPASSFILE"
-	})
-}
-
-// Split splits a command line into words like a shell. White space separates words. Single quotes preserve every
-// character. Double quotes preserve everything except a backslash before " or \. Outside quotes, a backslash escapes
-// the next character. An unterminated quote or a trailing backslash is an error.
-func Split(line string) ([]string, error) {
-	var words []string
-	var word strings.Builder
-	var quote rune
-	var inWord, escaped bool
-	for _, r := range line {
-		switch {
-		case escaped:
-			if quote == '"' && r != '"' && r != '\\' {
-				word.WriteByte('\\')
-			}
-			word.WriteRune(r)
-			escaped = false
-		case r == '\\' && quote != '\'':
-			escaped, inWord = true, true
-		case quote != 0 && r == quote:
-			quote = 0
-		case quote != 0:
-			word.WriteRune(r)
-		case r == '\'' || r == '"':
-			quote, inWord = r, true
-		case r == ' ' || r == '\t' || r == '\n':
-			if inWord {
-				words = append(words, word.String())
-				word.Reset()
-				inWord = false
-			}
-		default:
-			word.WriteRune(r)
-			inWord = true
-		}
-	}
-	if quote != 0 || escaped {
-		return nil, errors.New("unterminated quote or trailing backslash")
-	}
-	if inWord {
-		words = append(words, word.String())
-	}
-	return words, nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 )
 
 // script writes a shell script and returns its path.
@@ -70,10 +71,10 @@ func TestArguments(t *testing.T) {
 
 // Run reports an exit status, a missing program and an invalid command line.
 func TestFailures(t *testing.T) {
-	require.ErrorContains(t, Run(t.Context(), "sh -c 'exit 3'"), "exit status 3")
-	require.ErrorContains(t, Run(t.Context(), "/nonexistent"), "no such file")
-	require.ErrorContains(t, Run(t.Context(), "sh -c 'x"), "unterminated quote")
-	require.ErrorContains(t, Run(t.Context(), " "), "no program specified")
+	require.ErrorContains(t, cmdline.Run(t.Context(), "sh -c 'exit 3'"), "exit status 3")
+	require.ErrorContains(t, cmdline.Run(t.Context(), "/nonexistent"), "no such file")
+	require.ErrorContains(t, cmdline.Run(t.Context(), "sh -c 'x"), "unterminated quote")
+	require.ErrorContains(t, cmdline.Run(t.Context(), " "), "no program specified")
 }
 
 // The timeout kills the whole process group, including background children, and appears in the error.

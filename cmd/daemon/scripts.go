@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/exec"
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 )
 
 // scripts runs the callback, pre_promote and before_stop scripts. As in Patroni, the local configuration overrides the
@@ -78,7 +79,7 @@ func (s *scripts) Check() map[string]error {
 	s.mu.Unlock()
 	failures := map[string]error{}
 	for setting, line := range lines {
-		if err := exec.Check(line); line != "" && err != nil {
+		if err := cmdline.Check(line); line != "" && err != nil {
 			failures[setting] = err
 		}
 	}
@@ -111,7 +112,7 @@ func (s *scripts) run(ctx context.Context, key string, local *config.Script) err
 	if line == "" {
 		return nil
 	}
-	call, cancel := exec.WithTimeout(ctx, timeout)
+	call, cancel := cmdline.WithTimeout(ctx, timeout)
 	defer cancel()
-	return exec.Run(call, line)
+	return cmdline.Run(call, line)
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/pgregent/pgregent/dcs"
+	harest "github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 )
@@ -79,14 +81,15 @@ func New(c Config) (*Client, error) {
 	if c.Author == "" {
 		c.Author = ops.DefaultAuthor()
 	}
-	if c.TLS == nil {
-		c.TLS = &tls.Config{}
-	}
-	options := rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: c.TLS, Transport: c.Transport,
-		RequireTLS: c.RequireTLS || c.usesOnlyTLS()}
 	lifetime, end := context.WithCancelCause(context.Background())
-	return &Client{config: c, rest: rest.NewClient(options).WithLifetime(lifetime), name: c.Cluster,
+	return &Client{config: c, rest: rest.NewClient(c.ClientOptions()).WithLifetime(lifetime), name: c.Cluster,
 		opening: make(chan struct{}, 1), lifetime: lifetime, endLifetime: end}, nil
+}
+
+// ClientOptions returns the credentials and TLS settings with which a client sends its requests to members.
+func (c Config) ClientOptions() harest.ClientOptions {
+	return harest.ClientOptions{Username: c.Username, Password: c.Password, TLS: cmp.Or(c.TLS, &tls.Config{}), Transport: c.Transport,
+		RequireTLS: c.RequireTLS || c.usesOnlyTLS()}
 }
 
 func (c Config) validate() error {

@@ -9,15 +9,13 @@
 // [LoadConfig] returns the Config that a configuration file describes, with the meaning that the file has for the command
 // line. [LoadOptions.Backends] adds direct access to the file's DCS.
 //
-// Operations on the files of the member on this machine, such as a restore of the embedded DCS, are in package
-// [github.com/pgregent/pgregent/internal/embedded/embeddeddcs].
+// Operations on the files of a member, such as a restore of the embedded DCS, are available only on the command line.
 //
 // # Observing
 //
 // [Client.Status] reads the members and their roles from the DCS, and [Client.Watch] follows them. [Client.Check] also
 // queries every member, and tells whether the cluster is healthy and a failover would work. [Client.WhatIf] predicts the
-// effect of losing machines, and [Client.Overview] explains the current state and past outages. Package health defines
-// their results. None of them needs direct access to the DCS.
+// effect of losing machines. Package health defines their results. None of them needs direct access to the DCS.
 //
 // # Operations
 //

@@ -16,7 +16,7 @@ type LoadOptions struct {
 	// Backends holds the DCS backends that the client may use. If one of them serves the file's DCS section, the client
 	// has direct access to the DCS. Otherwise it uses only the REST API of the member that the file describes.
 	//
-	// The packages etcddcs and embeddeddcs each provide one backend. Options.Backends in the package
+	// Package etcddcs provides one backend. Options.Backends in the package
 	// github.com/pgregent/pgregent/cmd/daemon provides all of them.
 	Backends []Backend
 	// Environ holds the PATRONI_* variables that override the file, in the form "key=value". If it is nil, the process's

@@ -22,6 +22,7 @@ const (
 // CachedDCSInfo describes the copy of the DCS that a member keeps from its last successful read.
 type CachedDCSInfo struct {
 	Member string    // the member that provided the copy
+	APIURL string    // the URL of its REST API
 	ReadAt time.Time // when it read the DCS
 	// Stale reports whether that member has since been unable to read the DCS. Otherwise the outage may affect only the
 	// client.
@@ -31,8 +32,6 @@ type CachedDCSInfo struct {
 	Error string
 	// Remedy tells how to restore an embedded DCS. It is empty unless Stale and [Config.EmbeddedDCS] are set.
 	Remedy string
-
-	url string // of the member's REST API
 }
 
 // DCSOutageError reports that neither the DCS nor a member's copy of it could be read. It wraps [ErrUnavailable].
@@ -135,7 +134,7 @@ func (c *Client) statusFromCachedSnapshot(cached rest.DCSSnapshot, url string) (
 		return Status{}, fmt.Errorf("%s is a member of cluster %q, expected %q", url, cached.Scope, name)
 	}
 	status := newStatus(name, ops.NewState(cached.Snapshot()))
-	status.Cached = &CachedDCSInfo{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, url: url}
+	status.Cached = &CachedDCSInfo{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, APIURL: url}
 	if cached.Stale && c.config.EmbeddedDCS {
 		status.Cached.Remedy = check.LostMajorityRemedy(status.Snapshot, cached.By)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -151,7 +152,7 @@ func TestLastKnownStatus(t *testing.T) {
 		require.Equal(t, "test", status.Cluster)
 		require.Equal(t, "pg1", status.Leader)
 
-		overview, err := c.client.Overview(t.Context(), status, admin.OverviewOptions{})
+		overview, err := inspect.Overview(t.Context(), c.config, status, inspect.OverviewOptions{})
 		require.NoError(t, err)
 		require.Equal(t, status.Cached.Member, overview.By)
 		require.False(t, overview.Healthy)
@@ -299,7 +300,7 @@ func TestOverviewAndDiagnose(t *testing.T) {
 		c.WaitForReplicas()
 		status, err := c.client.Status(t.Context())
 		require.NoError(t, err)
-		overview, err := c.client.Overview(t.Context(), status, admin.OverviewOptions{History: true})
+		overview, err := inspect.Overview(t.Context(), c.config, status, inspect.OverviewOptions{History: true})
 		require.NoError(t, err)
 		require.True(t, overview.AcceptsWrites)
 		require.Equal(t, "pg2", overview.Outages[0].To)

@@ -40,7 +40,7 @@ func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemb
 // again. After an interruption, a second call continues the removal.
 //
 // It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
-// because the member would keep its vote. Use Member.RemoveMember of package embeddeddcs there.
+// because the member would keep its vote. Run `pgregent member remove` on a data member there.
 func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()

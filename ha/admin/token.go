@@ -11,7 +11,7 @@ import (
 )
 
 // Token describes a join token or a proxy token, without its secret. Creating one needs the CA's key, which only the machines of the data
-// members have; see package embeddeddcs.
+// members have; run `pgregent token create` there.
 type Token struct {
 	ID      string
 	Expires time.Time // zero if the token does not expire

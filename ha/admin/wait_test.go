@@ -40,7 +40,6 @@ func TestCloseEndsWaitsAndRequests(t *testing.T) {
 		for _, err := range []error{
 			c.client.Poll(ctx, status.Members[0])[0].Err,
 			onlyError(c.client.Transitions(ctx, status.Members[0])),
-			onlyError(c.client.Overview(ctx, status, admin.OverviewOptions{})),
 			onlyError(c.client.Forecaster(ctx, status)),
 		} {
 			requireOnlyClass(t, err, admin.ErrUnavailable)

@@ -10,39 +10,16 @@ import (
 // Values of Event.Kind. Members exchange events and keep them on disk, so these values and the JSON names in this
 // file are a stored format. The log has further kinds, which serve `pgregent explain`; a program should ignore them.
 const (
-	Started          = "started"           // the member's agent started
-	AgentStopped     = "agent-stopped"     // the agent shut down gracefully
-	BecamePrimary    = "became-primary"    // the member began to accept writes
-	StoppedWrites    = "stopped-writes"    // the member stopped accepting writes
-	Follows          = "follows"           // the member follows Other, which accepts writes
-	NoLeader         = "no-leader"         // the member sees no leader
-	DCSUnreachable   = "dcs-unreachable"   // the member could not reach the DCS from Since to At
-	Paused           = "paused"            // the cluster is paused as of At, or was paused from Since to At
-	LogGap           = "log-gap"           // the member's events from Since (zero: the beginning) to At are lost or corrupt
+	Started        = "started"         // the member's agent started
+	AgentStopped   = "agent-stopped"   // the agent shut down gracefully
+	BecamePrimary  = "became-primary"  // the member began to accept writes
+	StoppedWrites  = "stopped-writes"  // the member stopped accepting writes
+	Follows        = "follows"         // the member follows Other, which accepts writes
+	NoLeader       = "no-leader"       // the member sees no leader
+	DCSUnreachable = "dcs-unreachable" // the member could not reach the DCS from Since to At
+	Paused         = "paused"          // the cluster is paused as of At, or was paused from Since to At
+	LogGap         = "log-gap"         // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
-
-// Further values of events.Event.Kind, which serve the incident report. They are a stored format.
-const (
-	ContinuedPrimary = "continued-primary" // the member kept accepting writes while its agent was down, or into a new epoch
-	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
-	Promoted         = "promoted"          // the `history` key shows that Other, a failed or Patroni member, created Timeline
-	Operation        = "operation"         // a state transition completed; see rest.Operation
-	Decided          = "decided"           // a decision during a state transition
-	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
-	Restored         = "restored"          // a restore in place to the target in Detail was committed, and began Timeline
-	RestoreAbandoned = "restore-abandoned" // a restore in place was abandoned in its cutover; Detail says why
-	StandbyCluster   = "standby-cluster"   // the cluster is a standby cluster as of At
-)
-
-// Reasons for a stop that no decision caused.
-const (
-	ReasonCrashed  = "crashed"   // PostgreSQL exited unexpectedly
-	ReasonShutDown = "shut-down" // another program, such as pg_ctl, shut PostgreSQL down
-	ReasonLost     = "lost"      // the agent was down too: the host or all of its processes failed
-)
-
-// ReasonRestoring is the reason for the outage of a restore in place, whether it was committed or abandoned.
-const ReasonRestoring = "restoring"
 
 // Event is an entry in a member's event log: something that the member did or observed.
 type Event struct {
@@ -138,3 +115,10 @@ func (s Seconds) MarshalJSON() ([]byte, error) { return lease.Seconds(s).Marshal
 
 // UnmarshalJSON reads a number of seconds.
 func (s *Seconds) UnmarshalJSON(b []byte) error { return (*lease.Seconds)(s).UnmarshalJSON(b) }
+
+// Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision
+// (docs/reference/reasons.md).
+type Phase struct {
+	Name string  `json:"name"`
+	Took Seconds `json:"seconds"`
+}

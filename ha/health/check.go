@@ -230,3 +230,12 @@ func replaceControlChars(text string) string {
 		return r
 	}, text)
 }
+
+// SiteOverview describes what would happen if all members of a site failed now.
+type SiteOverview struct {
+	Name           string `json:"name"`
+	IfLost         string `json:"if_lost"`
+	CommitsSurvive bool   `json:"commits_survive"`  // every acknowledged commit exists outside the site
+	Writes         bool   `json:"writes"`           // writes would continue without an operator
+	Advice         string `json:"advice,omitempty"` // what to change beforehand; empty if nothing has to
+}

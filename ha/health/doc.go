@@ -1,6 +1,5 @@
-// Package health defines the assessments of a cluster: the [CheckResult] of `pgregent check`, the [Forecast] of
-// `pgregent whatif`, and the [Overview] of `pgregent explain` and the status page. Package admin computes them from any
-// process.
+// Package health defines the assessments of a cluster: the [CheckResult] of `pgregent check` and the [Forecast] of
+// `pgregent whatif`. Package admin computes them from any process.
 //
 // Programs may rely on codes, severities, numbers and JSON names. Sentences are for people, and their wording may change.
 // docs/tasks/check.md describes the codes of findings.

@@ -30,17 +30,3 @@ type Finding struct {
 	Cause    string       `json:"cause"`
 	Remedy   string       `json:"remedy"`
 }
-
-// Verdict is the result of the rules of `pgregent check` for what the members have already observed. It runs no probes,
-// but includes their earlier failures.
-type Verdict struct {
-	Severity Severity `json:"severity"`
-	// Findings is sorted by descending severity, and omits those that do not affect the verdict.
-	Findings []Finding `json:"findings,omitempty"`
-	// FailoverPossible reports whether a member would take over if the leader failed. It is nil if that is unknown.
-	FailoverPossible *bool `json:"failover_possible,omitempty"`
-	// Backups is nil unless backups are known to be enabled.
-	Backups *Backups `json:"backups,omitempty"`
-	// Proxies lists the proxies that are connected to a member that responded, sorted by name.
-	Proxies []Proxy `json:"proxies,omitempty"`
-}

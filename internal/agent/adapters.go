@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -128,8 +128,8 @@ func (p peersAdapter) Status(ctx context.Context, apiURL string) (api.Status, er
 }
 
 func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
-	newest int) (events.Lines, error) {
-	return callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (events.Lines, error) {
+	newest int) (eventlog.Lines, error) {
+	return callOrAbandon(ctx, p.host, p.trusted, peerRequestGrace, func() (eventlog.Lines, error) {
 		return p.peers.Events(ctx, apiURL, since, newest)
 	})
 }

@@ -42,6 +42,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -169,7 +170,7 @@ func (noPeers) Post(context.Context, string, []byte) (string, int, error) {
 	return "", 0, errors.ErrUnsupported
 }
 
-func (noPeers) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+func (noPeers) Events(context.Context, string, time.Time, int) (eventlog.Lines, error) {
 	return nil, errors.ErrUnsupported
 }
 

@@ -12,7 +12,9 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // remembered returns the events of all members.
@@ -35,12 +37,12 @@ func TestEventsOfSwitchover(t *testing.T) {
 		b.until("the member is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
 		collect := func() {
-			leaders, outages := events.Reconstruct(b.remembered(), time.Now())
+			leaders, outages := incident.Reconstruct(b.remembered(), time.Now())
 			require.GreaterOrEqual(t, len(leaders), 2)
 			require.Equal(t, old.name, leaders[len(leaders)-1].Member)
 			require.Equal(t, next.name, leaders[len(leaders)-2].Member)
 			o := outages[len(outages)-1]
-			require.Equal(t, []string{events.KindSwitchover, old.name, next.name}, []string{o.Kind, o.From, o.To})
+			require.Equal(t, []string{incident.KindSwitchover, old.name, next.name}, []string{o.Kind, o.From, o.To})
 			require.Equal(t, "switchover requested; handing over to "+next.name, o.Cause)
 			require.True(t, o.Loss.Certain && o.Loss.Bytes == 0, o.Loss.Text)
 			require.False(t, o.AtMost)
@@ -117,7 +119,7 @@ func TestPromotionWithoutLogicalSlot(t *testing.T) {
 
 // A shutdown that the agent has not requested, as by pg_ctl, is recorded as such and not as a crash.
 func TestEventOfUnrequestedExit(t *testing.T) {
-	for signal, want := range map[syscall.Signal]string{syscall.SIGINT: events.ReasonShutDown, syscall.SIGKILL: events.ReasonCrashed} {
+	for signal, want := range map[syscall.Signal]string{syscall.SIGINT: eventlog.ReasonShutDown, syscall.SIGKILL: eventlog.ReasonCrashed} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBubble(t, "a", "b")
 			defer b.stop()

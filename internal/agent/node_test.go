@@ -26,7 +26,6 @@ import (
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/peers"
@@ -36,6 +35,7 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -151,7 +151,7 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 }
 
 // Events returns another node's events.
-func (b *bubble) Events(_ context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+func (b *bubble) Events(_ context.Context, apiURL string, since time.Time, newest int) (eventlog.Lines, error) {
 	n, err := b.reach(apiURL)
 	if err != nil {
 		return nil, err

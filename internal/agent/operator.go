@@ -5,16 +5,17 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -229,14 +230,14 @@ func (n *Node) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
 
 // Events returns this node's events since the given time, oldest first. The zero time selects all events. If newest is
 // positive, only that many of the latest are returned. About a megabyte of events is kept in the state directory.
-func (n *Node) Events(since time.Time, newest int) events.Lines {
+func (n *Node) Events(since time.Time, newest int) eventlog.Lines {
 	return n.eventLog.EventsSince(since, newest)
 }
 
 // Overview describes the state of the cluster; see forecast.NewOverview. It reads the DCS and polls the members at most
 // once per second, however many callers there are. The result may be retained but must not be modified.
-func (n *Node) Overview(ctx context.Context) (health.Overview, error) {
-	return sched.Do(n.host, func() (health.Overview, error) { return n.overviewCache.get(ctx) })
+func (n *Node) Overview(ctx context.Context) (overview.Overview, error) {
+	return sched.Do(n.host, func() (overview.Overview, error) { return n.overviewCache.get(ctx) })
 }
 
 // WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.

@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // overviewCache holds the last overview, so that many clients cost no more than one.
@@ -28,7 +29,7 @@ type overviewCache struct {
 	monitor  *verdictMonitor
 
 	eventCache   journal.Cache
-	lastOverview health.Overview
+	lastOverview overview.Overview
 	lastErr      error
 	hasOverview  bool
 	computedAt   time.Duration
@@ -54,7 +55,7 @@ const (
 )
 
 // get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
-func (c *overviewCache) get(ctx context.Context) (health.Overview, error) {
+func (c *overviewCache) get(ctx context.Context) (overview.Overview, error) {
 	if !c.refreshing && (!c.hasOverview || c.host.Now()-c.computedAt >= overviewMaxAge) {
 		c.refreshing = true
 		c.host.Go(func() {
@@ -67,7 +68,7 @@ func (c *overviewCache) get(ctx context.Context) (health.Overview, error) {
 		})
 	}
 	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.refreshing }) {
-		return health.Overview{}, ctx.Err()
+		return overview.Overview{}, ctx.Err()
 	}
 	return c.lastOverview, c.lastErr
 }
@@ -82,7 +83,7 @@ func (c *overviewCache) expireEventCache() {
 }
 
 // compute reads the DCS, polls the members and builds an overview.
-func (c *overviewCache) compute(ctx context.Context) (o health.Overview, err error) {
+func (c *overviewCache) compute(ctx context.Context) (o overview.Overview, err error) {
 	limit := overviewReadTimeout
 	if c.store.ReadErr != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
@@ -136,7 +137,7 @@ func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Membe
 		c.host.Go(func() {
 			call, cancel := c.host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
-			fetch := func(since time.Time, newest int) (events.Lines, error) {
+			fetch := func(since time.Time, newest int) (eventlog.Lines, error) {
 				return c.memberEvents(call, members[at], since, newest)
 			}
 			if c.eventCache.Update(c.host, a.Member, fetch) == nil {
@@ -151,9 +152,9 @@ func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Membe
 // memberEvents returns a member's events since the given time. The local ones are read from disk, without blocking the
 // loop.
 func (c *overviewCache) memberEvents(ctx context.Context, m cluster.Member,
-	since time.Time, newest int) (events.Lines, error) {
+	since time.Time, newest int) (eventlog.Lines, error) {
 	if m.Name == c.self.Name {
-		return sched.CallUserCode(ctx, c.host, 0, func() (events.Lines, error) { return c.eventLog.EventsSince(since, newest), nil })
+		return sched.CallUserCode(ctx, c.host, 0, func() (eventlog.Lines, error) { return c.eventLog.EventsSince(since, newest), nil })
 	}
 	return c.peers.Client.Events(ctx, m.APIURL, since, newest)
 }

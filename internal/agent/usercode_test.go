@@ -11,11 +11,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -34,7 +34,7 @@ func (p blockingPeers) Post(context.Context, string, []byte) (string, int, error
 	return "", 0, errors.New("too late")
 }
 
-func (blockingPeers) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+func (blockingPeers) Events(context.Context, string, time.Time, int) (eventlog.Lines, error) {
 	return nil, errors.ErrUnsupported
 }
 

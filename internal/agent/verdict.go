@@ -18,7 +18,7 @@ import (
 )
 
 // Judge evaluates the health of an observed cluster. It may block until ctx is done.
-type Judge func(context.Context, api.ClusterObservation) health.Verdict
+type Judge func(context.Context, api.ClusterObservation) api.Verdict
 
 const (
 	// verdictInterval is the time between two evaluations of a cluster in which nothing changes.
@@ -43,7 +43,7 @@ type verdictMonitor struct {
 	report *report
 	judge  Judge // nil disables the monitor
 
-	verdict     *health.Verdict
+	verdict     *api.Verdict
 	unreachable []string // the members that did not respond to the last poll
 	scheduled   bool
 	dueAt       time.Duration
@@ -108,16 +108,16 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 
 // evaluateAndPublish publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
 func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapshot, dcsErr error,
-	statuses []api.PollResult) health.Verdict {
+	statuses []api.PollResult) api.Verdict {
 	observation := api.ClusterObservation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
 	call, cancel := m.host.WithTimeout(ctx, m.scaleByClusterSize(judgeTimeout))
 	defer cancel()
 	// The health rules run without the host's lock and with panics recovered, so that they cannot delay or prevent a
 	// lease renewal.
-	verdict, err := sched.CallUserCode(call, m.host, 0, func() (health.Verdict, error) { return m.judge(call, observation), nil })
+	verdict, err := sched.CallUserCode(call, m.host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
 	if err != nil {
-		verdict = health.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: "check_failed",
+		verdict = api.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: "check_failed",
 			Severity: health.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
 	}
 

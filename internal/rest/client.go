@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
@@ -113,7 +113,7 @@ const maxLargeResponseSize = 8 << 20
 
 // Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
 // positive, only that many of the latest are returned. Patroni members have no event log.
-func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (eventlog.Lines, error) {
 	u, err := api.EndpointURL(apiURL, "/events")
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 
 // parseEventArray is the inverse of eventsToJSONArray. It puts each event on one line, regardless of how the array is
 // formatted.
-func parseEventArray(text string) (events.Lines, error) {
+func parseEventArray(text string) (eventlog.Lines, error) {
 	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))
 	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
 		return nil, errors.Join(err, errors.New("expected a JSON array"))

@@ -18,10 +18,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Request limits.
@@ -309,7 +309,7 @@ func (a *API) getEvents(x *exchange) *textResponse {
 }
 
 // eventsToJSONArray converts JSON lines to a JSON array.
-func eventsToJSONArray(lines events.Lines) []byte {
+func eventsToJSONArray(lines eventlog.Lines) []byte {
 	all := append(make([]byte, 0, len(lines)+bytes.Count(lines, []byte("\n"))+2), '[')
 	for line := range bytes.Lines(lines) {
 		if len(all) > 1 {

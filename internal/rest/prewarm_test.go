@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -64,6 +63,6 @@ func TestPrewarmOutlivesWriteTimeout(t *testing.T) {
 func TestWarmthMetricIsAbsentIfUnknown(t *testing.T) {
 	var r Report
 	require.NotContains(t, string(renderMetrics(&r, time.Now())), "pgregent_cache_warmth_ratio")
-	r.Warmth = &health.Warmth{Warmth: postgres.Warmth{HotPages: 4, ResidentPages: 3}}
+	r.Warmth = &api.Warmth{Warmth: postgres.Warmth{HotPages: 4, ResidentPages: 3}}
 	require.Contains(t, string(renderMetrics(&r, time.Now())), `pgregent_cache_warmth_ratio{scope="",name=""} 0.75`)
 }

@@ -11,10 +11,10 @@ import (
 	"io"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -39,7 +39,7 @@ type Node interface {
 	Decisions() []DecisionRecord
 	// Events returns the node's events from since onward, oldest first. A zero since selects all events. If newest is
 	// positive, only that many of the latest are returned.
-	Events(since time.Time, newest int) events.Lines
+	Events(since time.Time, newest int) eventlog.Lines
 }
 
 // Types that the handler serves and the client returns. Package api documents them.
@@ -55,8 +55,8 @@ type (
 	PgregentStatus      = api.PgregentStatus
 	Fence               = api.Fence
 	PollResult          = api.PollResult
-	Overview            = health.Overview
-	MemberOverview      = health.MemberOverview
+	Overview            = overview.Overview
+	MemberOverview      = overview.MemberOverview
 	RestartRequest      = api.RestartRequest
 	ReinitializeRequest = api.ReinitializeRequest
 	Refusal             = api.Refusal

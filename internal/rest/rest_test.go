@@ -23,6 +23,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -201,7 +202,7 @@ func (n *fakeNode) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
 func (n *fakeNode) Overview(context.Context) (Overview, error) {
 	return Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
 }
-func (n *fakeNode) Events(since time.Time, newest int) (lines events.Lines) {
+func (n *fakeNode) Events(since time.Time, newest int) (lines eventlog.Lines) {
 	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", Kind: events.Started},
 		{At: time.Unix(200, 0).UTC(), Member: "a", Kind: events.BecamePrimary, Epoch: 3}}
 	all = slices.DeleteFunc(all, func(e events.Event) bool { return e.At.Before(since) })

@@ -16,9 +16,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
 	public "github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -61,7 +61,7 @@ func TestPageFields(t *testing.T) {
 			collect(f.Type)
 		}
 	}
-	collect(reflect.TypeFor[health.Overview]())
+	collect(reflect.TypeFor[overview.Overview]())
 
 	reads := regexp.MustCompile(`\braw\.(\w+)`).FindAllStringSubmatch(pageScript, -1)
 	require.NotEmpty(t, reads)
@@ -175,9 +175,9 @@ func TestLive(t *testing.T) {
 		}
 		n.update(func() { n.over.Leader = "b" })
 		step(t, v, "overview", 0, uiPollInterval)
-		n.update(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
+		n.update(func() { n.over.Outages = []incident.Outage{{Kind: incident.KindFailover}} })
 		step(t, v, "overview", 0, uiPollInterval)
-		n.update(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
+		n.update(func() { n.over.Outages = append([]incident.Outage{{Kind: incident.KindRestart}}, n.over.Outages...) })
 		step(t, v, "history", 0, uiPollInterval)
 		step(t, v, "overview", 0, 0)
 		n.update(func() { n.err = errors.New("the DCS is unreachable") })

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 )
 
 // Limits for the event streams of the web UI.
@@ -48,8 +48,8 @@ type uiSnapshot struct {
 // uiLeadershipHistory holds past leaderships and outages. It excludes the newest outage, whose description may change
 // with every poll.
 type uiLeadershipHistory struct {
-	Leaderships []events.Leadership `json:"leaderships"`
-	Outages     []events.Outage     `json:"outages"`
+	Leaderships []incident.Leadership `json:"leaderships"`
+	Outages     []incident.Outage     `json:"outages"`
 
 	contentHash string // hash of the content
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
@@ -184,15 +185,15 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	for _, member := range []string{next, other} {
 		emit(-200*time.Millisecond, events.Event{Member: member, Kind: events.NoLeader, Other: last, Epoch: epoch - 1,
 			Last: &was})
-		emit(-200*time.Millisecond, events.Event{Member: member, Kind: events.Decided, Reason: "no-leader",
+		emit(-200*time.Millisecond, events.Event{Member: member, Kind: eventlog.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
 			Detail: "no leader: polling the other members for their WAL positions"})
 	}
-	emit(-100*time.Millisecond, events.Event{Member: next, Kind: events.Decided, Reason: "promoting", Epoch: epoch,
+	emit(-100*time.Millisecond, events.Event{Member: next, Kind: eventlog.Decided, Reason: "promoting", Epoch: epoch,
 		Detail: "acquiring the lease: this member is the best of 2 candidates and has all WAL of the previous leader"})
 	emit(0, events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
-	emit(time.Second, events.Event{Member: next, Kind: events.Operation, Reason: "promote", Epoch: epoch,
+	emit(time.Second, events.Event{Member: next, Kind: eventlog.Operation, Reason: "promote", Epoch: epoch,
 		Took: events.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
 			{Name: "take the lease", Took: events.Seconds(13 * time.Millisecond)},
 			{Name: "promote", Took: events.Seconds(87 * time.Millisecond)},

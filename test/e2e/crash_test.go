@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -111,9 +111,9 @@ func crashPrimary(t *testing.T, c *rig.Cluster, w *rig.Writer, process string) (
 		return false
 	}
 	rig.Eventually(t, time.Minute, "a failover without loss is reported", func() bool {
-		return slices.ContainsFunc(reportedOutages(t, c), func(o events.Outage) bool {
+		return slices.ContainsFunc(reportedOutages(t, c), func(o incident.Outage) bool {
 			lossless := o.Loss.Certain && o.Loss.Bytes == 0
-			return o.Kind == events.KindFailover && o.From == old.Name && o.Ended.After(began) && lossless
+			return o.Kind == incident.KindFailover && o.From == old.Name && o.Ended.After(began) && lossless
 		})
 	})
 	return true

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -40,13 +41,13 @@ func TestOutageReport(t *testing.T) {
 	w.Stop()
 
 	gaps := w.Gaps(100 * time.Millisecond)
-	var outages []events.Outage
+	var outages []incident.Outage
 	rig.Eventually(t, 10*time.Second, "the failed member rejoins", func() bool {
 		outages = reportedOutages(t, c)
 		return len(outages) == 3 && outages[0].Loss.Certain
 	})
 	slices.Reverse(outages)
-	require.Equal(t, []string{events.KindSwitchover, events.KindRestart, events.KindFailover},
+	require.Equal(t, []string{incident.KindSwitchover, incident.KindRestart, incident.KindFailover},
 		[]string{outages[0].Kind, outages[1].Kind, outages[2].Kind})
 	for _, o := range outages {
 		i := slices.IndexFunc(gaps, func(g rig.Gap) bool { return g.From.Before(o.Ended) && g.To.After(o.Began) })
@@ -72,7 +73,7 @@ func TestOutageReport(t *testing.T) {
 }
 
 // reportedOutages collects the events of all members and returns the outages.
-func reportedOutages(t *testing.T, c *rig.Cluster) []events.Outage {
+func reportedOutages(t *testing.T, c *rig.Cluster) []incident.Outage {
 	client := rest.NewClient(rest.ClientOptions{})
 	var all []events.Event
 	for _, d := range c.Nodes {
@@ -80,6 +81,6 @@ func reportedOutages(t *testing.T, c *rig.Cluster) []events.Outage {
 		require.NoError(t, err)
 		all = append(all, some.Parse()...)
 	}
-	_, outages := events.Reconstruct(all, time.Now())
+	_, outages := incident.Reconstruct(all, time.Now())
 	return outages
 }

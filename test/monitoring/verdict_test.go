@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -40,7 +41,7 @@ func TestEveryFindingFiresAnAlert(t *testing.T) {
 		{health.SeverityCritical, time.Minute, "PgregentCriticalFinding"},
 		{health.SeverityUnknown, 30 * time.Minute, "PgregentFinding"},
 	} {
-		verdict := health.Verdict{Severity: c.severity}
+		verdict := api.Verdict{Severity: c.severity}
 		for _, code := range codes {
 			finding := health.Finding{Code: code, Severity: c.severity}
 			verdict.Findings = append(verdict.Findings, finding, finding)
@@ -82,7 +83,7 @@ func TestVerdictIsContinuous(t *testing.T) {
 		const pairs = 3 * 2
 		require.LessOrEqual(c.t, c.diagnosticsRequests.Load()-before, int64(5*pairs))
 		for _, n := range c.nodes {
-			require.Equal(c.t, &health.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true)},
+			require.Equal(c.t, &api.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true)},
 				n.agent().Report().Verdict)
 		}
 

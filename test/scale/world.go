@@ -14,11 +14,11 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // clusterSet is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.
@@ -117,7 +117,7 @@ func (w *clusterSet) Post(ctx context.Context, to string, body []byte) (string, 
 	return rec.Body.String(), rec.Code, nil
 }
 
-func (*clusterSet) Events(context.Context, string, time.Time, int) (events.Lines, error) {
+func (*clusterSet) Events(context.Context, string, time.Time, int) (eventlog.Lines, error) {
 	return nil, errors.ErrUnsupported
 }
 

@@ -1,8 +1,8 @@
 package config
 
 import (
-	"github.com/pgregent/pgregent/callbacks/exec"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 )
@@ -38,7 +38,7 @@ func unquoteOptions(v any) any {
 		out := map[string]any{}
 		for name, value := range v {
 			text, _ := value.(string)
-			if words, err := exec.Split(text); err == nil && len(words) == 1 {
+			if words, err := cmdline.Split(text); err == nil && len(words) == 1 {
 				value = words[0]
 			}
 			out[name] = value

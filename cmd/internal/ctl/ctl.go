@@ -196,10 +196,11 @@ func (a *app) getenv(name string) string { return configfile.LookupEnv(a.Environ
 
 // session is a connection to one cluster's DCS and members.
 type session struct {
-	app    *app
-	config *config.Config
-	admin  *admin.Client
-	status admin.Status // as of the last read
+	app         *app
+	config      *config.Config
+	admin       *admin.Client
+	adminConfig admin.Config // from which admin was made
+	status      admin.Status // as of the last read
 }
 
 // openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured
@@ -232,7 +233,7 @@ func (a *app) newSession(name string) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &session{app: a, config: c, admin: client}, nil
+	return &session{app: a, config: c, admin: client, adminConfig: settings}, nil
 }
 
 // openForChange is like open, but refuses a DCS that the cluster has left.

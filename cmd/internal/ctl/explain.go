@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 )
 
@@ -48,17 +48,17 @@ func (a *app) explainCommand() *cobra.Command {
 
 // fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
 // member that the configuration file describes.
-func (s *session) fetchOverview(ctx context.Context) (o health.Overview, err error) {
+func (s *session) fetchOverview(ctx context.Context) (o overview.Overview, err error) {
 	if err = s.openReadOnly(ctx); err != nil {
 		return o, err
 	}
 	defer s.close()
-	return s.admin.Overview(ctx, s.status, admin.OverviewOptions{History: true})
+	return inspect.Overview(ctx, s.adminConfig, s.status, inspect.OverviewOptions{History: true})
 }
 
-func (a *app) printExplanation(o health.Overview, names []string, how explainOptions) error {
+func (a *app) printExplanation(o overview.Overview, names []string, how explainOptions) error {
 	for _, name := range names {
-		if !slices.ContainsFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == name }) {
+		if !slices.ContainsFunc(o.Members, func(m overview.MemberOverview) bool { return m.Name == name }) {
 			var all []string
 			for _, m := range o.Members {
 				all = append(all, m.Name)
@@ -68,13 +68,13 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 	}
 	verdictColor, verdict := clusterVerdict(o)
 	if len(names) > 0 {
-		o.Members = slices.DeleteFunc(o.Members, func(m health.MemberOverview) bool {
+		o.Members = slices.DeleteFunc(o.Members, func(m overview.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
 		})
-		o.Outages = slices.DeleteFunc(o.Outages, func(out events.Outage) bool {
+		o.Outages = slices.DeleteFunc(o.Outages, func(out incident.Outage) bool {
 			return !slices.Contains(names, out.From) && !slices.Contains(names, out.To)
 		})
-		o.Incidents = slices.DeleteFunc(o.Incidents, func(r events.Incident) bool {
+		o.Incidents = slices.DeleteFunc(o.Incidents, func(r incident.Incident) bool {
 			return !slices.ContainsFunc(r.Members, func(m string) bool { return slices.Contains(names, m) })
 		})
 	}
@@ -102,8 +102,8 @@ func (a *app) printExplanation(o health.Overview, names []string, how explainOpt
 }
 
 // clusterVerdict classifies the state of a cluster.
-func clusterVerdict(o health.Overview) (color, string) {
-	var leader health.MemberOverview
+func clusterVerdict(o overview.Overview) (color, string) {
+	var leader overview.MemberOverview
 	for _, m := range o.Members {
 		if m.Name == o.Leader {
 			leader = m
@@ -122,7 +122,7 @@ func clusterVerdict(o health.Overview) (color, string) {
 	return red, "NOT WRITABLE"
 }
 
-func (a *app) printLeader(o health.Overview) {
+func (a *app) printLeader(o overview.Overview) {
 	leader := cmp.Or(o.Leader, "none")
 	if !o.Since.IsZero() {
 		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), humanize.Duration(o.At.Sub(o.Since)))
@@ -131,7 +131,7 @@ func (a *app) printLeader(o health.Overview) {
 	a.printLabeledLine("Election", o.Why)
 }
 
-func (a *app) printClusterSummary(o health.Overview) {
+func (a *app) printClusterSummary(o overview.Overview) {
 	a.printLabeledLine("Commits", o.Commits)
 	a.printLabeledLine("Leader failure", o.FailoverForecast)
 	a.printLabeledLine("Machine loss", o.Survival)
@@ -150,7 +150,7 @@ func (a *app) printClusterSummary(o health.Overview) {
 	a.printLabeledLine("Scheduled", o.Scheduled)
 }
 
-func (a *app) printMember(m health.MemberOverview) {
+func (a *app) printMember(m overview.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+cmp.Or(m.ReplicationState, m.State), ", ")
 	if !m.LastContact.IsZero() {
 		state += " since " + formatTime(m.LastContact)
@@ -171,7 +171,7 @@ func (a *app) printMember(m health.MemberOverview) {
 }
 
 // printDistinctProblems prints each problem once, with the members that report it.
-func (a *app) printDistinctProblems(members []health.MemberOverview) {
+func (a *app) printDistinctProblems(members []overview.MemberOverview) {
 	all, reporters := groupProblems(members)
 	for _, p := range all {
 		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
@@ -184,7 +184,7 @@ func (a *app) printDistinctProblems(members []health.MemberOverview) {
 const maxPrintedEvents = 5
 
 // printNonOutageIncidents prints past incidents other than outages.
-func (a *app) printNonOutageIncidents(o health.Overview, all bool) {
+func (a *app) printNonOutageIncidents(o overview.Overview, all bool) {
 	if len(o.Incidents) > 0 {
 		a.printHeading("Other events")
 	}

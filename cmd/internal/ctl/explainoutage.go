@@ -5,13 +5,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // printOutages prints the selected outages in full and lists the others.
-func (a *app) printOutages(o health.Overview, how explainOptions) {
+func (a *app) printOutages(o overview.Overview, how explainOptions) {
 	if len(o.Outages) == 0 {
 		a.printLine("\nNo outages are recorded.")
 	}
@@ -40,7 +41,7 @@ func (a *app) printOutages(o health.Overview, how explainOptions) {
 }
 
 // printOutage prints the full report of one outage.
-func (a *app) printOutage(number int, o events.Outage, now time.Time) {
+func (a *app) printOutage(number int, o incident.Outage, now time.Time) {
 	a.printHeading(fmt.Sprintf("Outage %d: %s", number, outageTitle(o)))
 	when := formatTime(o.Began) + ", ongoing"
 	if !o.Ended.IsZero() {
@@ -58,7 +59,7 @@ func (a *app) printOutage(number int, o events.Outage, now time.Time) {
 }
 
 // printOutageDecisions prints the decisions made around an outage.
-func (a *app) printOutageDecisions(o events.Outage) {
+func (a *app) printOutageDecisions(o incident.Outage) {
 	for _, n := range o.Decisions {
 		prefix := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
 		a.printWrapped(prefix, labeledTextIndent, n.Detail)
@@ -66,13 +67,13 @@ func (a *app) printOutageDecisions(o events.Outage) {
 }
 
 // outageTitle returns a one-line description of an outage.
-func outageTitle(o events.Outage) string {
+func outageTitle(o incident.Outage) string {
 	switch {
-	case o.Kind == events.KindRestart:
+	case o.Kind == incident.KindRestart:
 		return "restart of PostgreSQL on " + o.From
-	case o.Kind == events.KindRestore && o.Reason == events.ReasonRestoring:
+	case o.Kind == incident.KindRestore && o.Reason == eventlog.ReasonRestoring:
 		return "restore in place"
-	case o.Kind == events.KindRestore:
+	case o.Kind == incident.KindRestore:
 		return "restore of a backup on " + o.To
 	case o.By != "":
 		return fmt.Sprintf("no new leader after %s, according to %s", o.From, o.By)
@@ -85,7 +86,7 @@ func outageTitle(o events.Outage) string {
 }
 
 // outageDuration formats how long the cluster did not accept writes.
-func outageDuration(o events.Outage, now time.Time) string {
+func outageDuration(o incident.Outage, now time.Time) string {
 	text := humanize.Duration(o.Ended.Sub(o.Began))
 	if o.Ended.IsZero() {
 		text = humanize.Duration(now.Sub(o.Began)) + " so far"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -90,7 +91,7 @@ func (a *app) listCommand() *cobra.Command {
 					return nil
 				}
 				s.printProgress(c.Context())
-				o, err := s.admin.Overview(c.Context(), s.status, admin.OverviewOptions{})
+				o, err := inspect.Overview(c.Context(), s.adminConfig, s.status, inspect.OverviewOptions{})
 				if o.Verdict != nil {
 					s.adaptFindings(o.Verdict.Findings)
 				}

@@ -6,12 +6,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
 // printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
 // that recently left the DCS, and the reason why there is no primary.
-func (s *session) printMemberWarnings(o health.Overview) {
+func (s *session) printMemberWarnings(o overview.Overview) {
 	a := s.app
 	if s.status.Moved {
 		a.printTableFootnote(" "+a.colorize(yellow, "Warning:")+" ", admin.ErrMoved.Error())
@@ -45,7 +45,7 @@ func (s *session) leaderIsStarting() bool {
 
 // printFencingAndGuarantees prints how each member is fenced, followed by the guarantees of the cluster's
 // configuration.
-func (a *app) printFencingAndGuarantees(o health.Overview) {
+func (a *app) printFencingAndGuarantees(o overview.Overview) {
 	t := table{title: " Fencing ", columns: []string{"Member", "Version", "Time-bounded", "Mechanisms"}}
 	var guarantees []string
 	members := map[string][]string{} // by guarantee
@@ -74,7 +74,7 @@ func (a *app) printFencingAndGuarantees(o health.Overview) {
 }
 
 // describeStandbyPrewarming lists how much of the primary's hot set each standby has in its shared buffers.
-func describeStandbyPrewarming(o health.Overview) string {
+func describeStandbyPrewarming(o overview.Overview) string {
 	var all []string
 	for _, m := range o.Members {
 		switch {

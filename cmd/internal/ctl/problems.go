@@ -7,21 +7,21 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // printMemberProblems prints the problems that the members report themselves. It falls back on the member keys only
 // for members that did not respond: the keys are out of date while a member cannot write to the DCS.
-func (s *session) printMemberProblems(ctx context.Context, o health.Overview) {
+func (s *session) printMemberProblems(ctx context.Context, o overview.Overview) {
 	members := slices.Clone(o.Members)
 	includes := func(name string) bool {
-		return slices.ContainsFunc(members, func(m health.MemberOverview) bool { return m.Name == name })
+		return slices.ContainsFunc(members, func(m overview.MemberOverview) bool { return m.Name == name })
 	}
 	for _, m := range s.status.Members {
 		if !includes(m.Name) {
-			members = append(members, health.MemberOverview{Name: m.Name, ProblemDetails: m.Problems})
+			members = append(members, overview.MemberOverview{Name: m.Name, ProblemDetails: m.Problems})
 		}
 	}
 	all, reporters := groupProblems(members)
@@ -34,7 +34,7 @@ func (s *session) printMemberProblems(ctx context.Context, o health.Overview) {
 }
 
 // groupProblems returns the distinct problems of the members, and which members report each.
-func groupProblems(members []health.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
+func groupProblems(members []overview.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
 	reporters = map[problem.Problem][]string{}
 	for _, m := range members {
 		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {

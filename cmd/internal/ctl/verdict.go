@@ -6,13 +6,14 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // printHealthFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the
 // lines about single members do not give. The caller has already printed the causes of the codes in described.
-func (a *app) printHealthFindings(o health.Overview, described ...problem.Code) {
+func (a *app) printHealthFindings(o overview.Overview, described ...problem.Code) {
 	v := o.Verdict
 	if v == nil || v.Severity == health.SeverityOK {
 		return
@@ -32,8 +33,8 @@ func (a *app) printHealthFindings(o health.Overview, described ...problem.Code) 
 }
 
 // isRedundantFinding reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
-func isRedundantFinding(o health.Overview, f health.Finding) bool {
-	i := slices.IndexFunc(o.Members, func(m health.MemberOverview) bool { return m.Name == f.Member })
+func isRedundantFinding(o overview.Overview, f health.Finding) bool {
+	i := slices.IndexFunc(o.Members, func(m overview.MemberOverview) bool { return m.Name == f.Member })
 	if i < 0 {
 		return f.Code == problemcode.NoLeader
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Cache caches the members' events for repeated overviews. Only new events are fetched, and the incident report is
@@ -24,14 +25,14 @@ type Cache struct {
 // memberEvents holds one member's events, oldest first.
 type memberEvents struct {
 	olderCompressed compressedEvents
-	recentLines     events.Lines // the events from recentSince on, which are fetched again
+	recentLines     eventlog.Lines // the events from recentSince on, which are fetched again
 	recentSince     time.Time
 }
 
 // compressedEvents holds events compressed to about a tenth of their size.
 type compressedEvents []byte
 
-func compressEvents(lines events.Lines) compressedEvents {
+func compressEvents(lines eventlog.Lines) compressedEvents {
 	var b bytes.Buffer
 	w, _ := flate.NewWriter(&b, flate.BestSpeed) // The level is valid, and writes to a buffer cannot fail.
 	_, _ = w.Write(lines)
@@ -39,7 +40,7 @@ func compressEvents(lines events.Lines) compressedEvents {
 	return bytes.Clone(b.Bytes())
 }
 
-func (p compressedEvents) decompress() events.Lines {
+func (p compressedEvents) decompress() eventlog.Lines {
 	lines, _ := io.ReadAll(flate.NewReader(bytes.NewReader(p)))
 	return lines
 }
@@ -53,7 +54,7 @@ const (
 
 // Update fetches a member's new events and merges them into the cache. It yields the host while it merges.
 func (m *Cache) Update(host sched.Host, member string,
-	fetch func(since time.Time, newest int) (events.Lines, error)) error {
+	fetch func(since time.Time, newest int) (eventlog.Lines, error)) error {
 	last := m.byMember[member]
 	got, err := fetch(last.recentSince, maxCachedEvents)
 	if err != nil || last.olderCompressed != nil && bytes.Equal(last.recentLines, got) {
@@ -81,7 +82,7 @@ func (m *Cache) SetIncidentReport(a forecast.History) { m.LastReport, m.ChangedS
 func (m *Cache) Clone() Cache { return Cache{byMember: maps.Clone(m.byMember)} }
 
 // merge returns the newest events of r and got. It allows for a member whose clock was ahead at some point.
-func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents) {
+func (r memberEvents) merge(got eventlog.Lines, now time.Time) (next memberEvents) {
 	merged := slices.Concat(r.olderCompressed.decompress(), got)
 	all := parseEntries(merged)
 	all = all[max(0, len(all)-maxCachedEvents):]
@@ -94,7 +95,7 @@ func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents)
 	if !newest.IsZero() {
 		next.recentSince = newest.Add(-maxEventDisorder)
 	}
-	old := make(events.Lines, 0, len(merged))
+	old := make(eventlog.Lines, 0, len(merged))
 	for _, e := range all {
 		to := &old
 		if !e.At.Before(next.recentSince) {

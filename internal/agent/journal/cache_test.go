@@ -7,9 +7,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
-func toLines(t *testing.T, all ...events.Event) (lines events.Lines) {
+func toLines(t *testing.T, all ...events.Event) (lines eventlog.Lines) {
 	for _, e := range all {
 		line, err := json.Marshal(e)
 		require.NoError(t, err)
@@ -40,7 +41,7 @@ func TestMemberEventsMerge(t *testing.T) {
 
 // BenchmarkMemberEventsMerge measures the first overview's cost for a member with many events.
 func BenchmarkMemberEventsMerge(b *testing.B) {
-	var lines events.Lines
+	var lines eventlog.Lines
 	for n := range maxCachedEvents {
 		line, _ := json.Marshal(incident(n))
 		lines = append(append(lines, line...), '\n')

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // failoverObstacles tracks the circumstances that explain why no failover took place.
@@ -79,7 +80,7 @@ func (r *recorder) recordMemberPresence(members []cluster.Member, now time.Time)
 	for _, m := range members {
 		r.presentMembers = append(r.presentMembers, m.Name)
 		if since, was := r.absentSince[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
-			r.emit(events.Event{Kind: events.MemberAbsent, Other: m.Name, Since: since, At: now})
+			r.emit(events.Event{Kind: eventlog.MemberAbsent, Other: m.Name, Since: since, At: now})
 		}
 		delete(r.absentSince, m.Name)
 	}

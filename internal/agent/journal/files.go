@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // fileRing stores events as JSON lines in a ring of files of bounded size. Writes are deferred and run in the
@@ -79,7 +80,7 @@ func (j *fileRing) open() (lost bool, since time.Time) {
 		lost = lost || !errors.Is(bad, fs.ErrNotExist)
 		if bad == nil && old.Sequence >= h.Sequence {
 			h = fileHeader{Sequence: old.Sequence + 1}
-			if all := events.Lines(text).Parse(); len(all) > 0 {
+			if all := eventlog.Lines(text).Parse(); len(all) > 0 {
 				since = all[len(all)-1].At
 			}
 		}
@@ -139,12 +140,12 @@ func (j *fileRing) save(ctx context.Context, alive time.Time, known recorderStat
 
 // logEntry is one line of the journal. A corrupt line has an empty Kind.
 type logEntry struct {
-	events.Header
+	eventlog.Header
 	text []byte
 }
 
 func parseEntries(text []byte) (all []logEntry) {
-	for e, text := range events.Lines(text).Headers() {
+	for e, text := range eventlog.Lines(text).Headers() {
 		all = append(all, logEntry{e, text})
 	}
 	return all
@@ -152,7 +153,7 @@ func parseEntries(text []byte) (all []logEntry) {
 
 // EventsSince returns the events since from, oldest first. If newest is positive, only that many of the latest are
 // returned. A gap is represented by an events.LogGap event.
-func (j *fileRing) EventsSince(from time.Time, newest int) events.Lines {
+func (j *fileRing) EventsSince(from time.Time, newest int) eventlog.Lines {
 	j.mu.Lock()
 	file, parts := j.header.Sequence, [][]logEntry{parseEntries(j.currentLines)}
 	if j.previousFile != nil {
@@ -180,7 +181,7 @@ func (j *fileRing) EventsSince(from time.Time, newest int) events.Lines {
 	if newest > 0 {
 		all = all[max(0, len(all)-newest):]
 	}
-	var result events.Lines
+	var result eventlog.Lines
 	for _, one := range all {
 		result = append(append(result, one.text...), '\n')
 	}
@@ -205,7 +206,7 @@ func replaceCorruptWithGaps(all []logEntry) (out []logEntry) {
 		case one.Kind != "":
 			last = one.At
 		case i+1 < len(all) && all[i+1].Kind != "":
-			one.Header = events.Header{Kind: events.LogGap, Member: all[i+1].Member, At: all[i+1].At}
+			one.Header = eventlog.Header{Kind: events.LogGap, Member: all[i+1].Member, At: all[i+1].At}
 			one.text, _ = json.Marshal(events.Event{Kind: one.Kind, Member: one.Member, Since: last, At: one.At})
 		default:
 			continue

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -119,7 +120,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	}
 	if r.WritableEpoch != 0 && m.Lease.Open && r.WritableEpoch != m.Lease.Epoch {
 		r.WritableEpoch = m.Lease.Epoch
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.ContinuedPrimary, Epoch: r.WritableEpoch,
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.ContinuedPrimary, Epoch: r.WritableEpoch,
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
 	r.recordCommitsResumed(m)
@@ -127,7 +128,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	r.recordRestoreOutcome(m)
 	followsRemote := m.Dynamic.StandbyCluster && r.WritableEpoch == 0
 	if followsRemote && !r.followsRemote {
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.StandbyCluster})
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.StandbyCluster})
 	}
 	r.followsRemote = followsRemote
 	if r.WritableEpoch != 0 && m.Server.Role == policy.RolePrimary {
@@ -146,7 +147,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 	}
 	r.recordDecision(m)
 	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.Operation, Reason: op.Kind,
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.Operation, Reason: op.Kind,
 			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: roundedPhases(op)})
 	}
 	return r.cycleEvents
@@ -186,7 +187,7 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
 	switch {
 	case r.WritableEpoch == m.Lease.Epoch && c.earliestAt == 0: // the agent's first observation
-		e = events.Event{Kind: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
+		e = events.Event{Kind: eventlog.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
 	case c.earliestAt == 0:
 		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
 	case r.acquisitionEvent != nil && r.acquisitionEvent.Epoch < m.Lease.Epoch:
@@ -229,7 +230,7 @@ func (r *recorder) recordCommitsResumed(m CycleSnapshot) {
 	case m.CommitsWait:
 		r.commitsWaitedAt = observedAt
 	default:
-		r.emit(events.Event{Kind: events.CommitsResumed, Since: r.commitsWaitedAt, At: observedAt, Epoch: r.WritableEpoch})
+		r.emit(events.Event{Kind: eventlog.CommitsResumed, Since: r.commitsWaitedAt, At: observedAt, Epoch: r.WritableEpoch})
 		r.commitsWaitedAt = time.Time{}
 	}
 }
@@ -239,7 +240,7 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	if r.WritableEpoch == 0 {
 		return
 	}
-	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
+	e := events.Event{Reason: eventlog.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
 	switch {
 	case r.stopCause != nil && c.stopWasRequested:
 		e = *r.stopCause
@@ -249,12 +250,12 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	case m.ExitReason != "":
 		e.Detail += ": " + m.ExitReason
 	case c.exitedCleanly && !c.stopWasRequested:
-		e = events.Event{Reason: events.ReasonShutDown, Detail: "PostgreSQL was stopped or restarted outside pgregent, for example with pg_ctl"}
+		e = events.Event{Reason: eventlog.ReasonShutDown, Detail: "PostgreSQL was stopped or restarted outside pgregent, for example with pg_ctl"}
 	}
 	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		// Only the previous run of the agent saw the server accept writes.
-		e.Since, e.Reason, e.Detail = r.LastWritableAt, events.ReasonLost, "PostgreSQL stopped while the agent was down"
+		e.Since, e.Reason, e.Detail = r.LastWritableAt, eventlog.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
 	r.WritableEpoch, r.stopCause = 0, nil
 	r.emit(e)
@@ -306,7 +307,7 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 			r.stopCause = order
 		}
 	case planned.EndBranch: // The decision is that of a healthy leader, so it does not name the restore.
-		r.stopCause = &events.Event{Reason: events.ReasonRestoring,
+		r.stopCause = &events.Event{Reason: eventlog.ReasonRestoring,
 			Detail: "PostgreSQL was stopped for a restore in place to " + m.Cluster.Restore.Target}
 	case policy.Clone:
 		divergence := events.Divergence{End: m.Server.Branch.End}
@@ -395,7 +396,7 @@ func (r *recorder) recordPromotions(m CycleSnapshot) {
 		filled := i+1 < len(lines) && lines[i+1].At == l.At // the next leader added this entry later, with its own time
 		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
 			r.LastHistoryEntryAt = at
-			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: events.Promoted,
+			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: eventlog.Promoted,
 				Other: l.NewLeader, Timeline: timelineStartedBy(m, l)})
 		}
 	}
@@ -426,7 +427,7 @@ func (r *recorder) recordDecision(m CycleSnapshot) {
 	case isSteadyState(d.Reason), d.Reason == r.lastReason, d.Reason == policy.ReasonBusy, r.decisionCount == maxRecordedDecisions:
 	default:
 		r.decisionCount++
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: events.Decided, Reason: string(d.Reason),
+		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.Decided, Reason: string(d.Reason),
 			Detail: d.Detail, Epoch: m.Lease.Epoch})
 	}
 	r.lastReason = d.Reason

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // cycleAt returns an HA cycle at the given second, with the default timing.
@@ -31,9 +31,9 @@ func TestCauseOfExitInOpenEpoch(t *testing.T) {
 	}{
 		"after the deadline":       {exitSeenAt: 100 * time.Second, deadline: 86 * time.Second, want: fenced},
 		"just before the deadline": {exitSeenAt: 100 * time.Second, deadline: 100200 * time.Millisecond, want: fenced},
-		"valid lease":              {exitSeenAt: 100 * time.Second, deadline: 105 * time.Second, want: events.ReasonCrashed},
-		"lease expired afterward":  {exitSeenAt: 95 * time.Second, deadline: 99 * time.Second, want: events.ReasonCrashed},
-		"paused":                   {exitSeenAt: 100 * time.Second, deadline: 86 * time.Second, paused: true, want: events.ReasonCrashed},
+		"valid lease":              {exitSeenAt: 100 * time.Second, deadline: 105 * time.Second, want: eventlog.ReasonCrashed},
+		"lease expired afterward":  {exitSeenAt: 95 * time.Second, deadline: 99 * time.Second, want: eventlog.ReasonCrashed},
+		"paused":                   {exitSeenAt: 100 * time.Second, deadline: 86 * time.Second, paused: true, want: eventlog.ReasonCrashed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := recorder{recorderState: recorderState{WritableEpoch: 1}}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // recordRestoreOutcome records how the cutover of a restore in place has ended. Every member does, because the leader may
@@ -19,8 +20,8 @@ func (r *recorder) recordRestoreOutcome(m CycleSnapshot) {
 	switch {
 	case isSameRestore && before.State == now.State:
 	case now.State == cluster.RestoreCommitted:
-		r.emit(events.Event{At: at, Kind: events.Restored, Timeline: now.Fork.Timeline, Detail: now.Target})
+		r.emit(events.Event{At: at, Kind: eventlog.Restored, Timeline: now.Fork.Timeline, Detail: now.Target})
 	case wasInCutover && !now.Active() && now.State != cluster.OperationDone:
-		r.emit(events.Event{At: at, Kind: events.RestoreAbandoned, Detail: cmp.Or(now.Failure(), "it was canceled")})
+		r.emit(events.Event{At: at, Kind: eventlog.RestoreAbandoned, Detail: cmp.Or(now.Failure(), "it was canceled")})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
@@ -18,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/failsaferpc"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -304,7 +304,7 @@ type Client interface {
 	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
 	Status(ctx context.Context, apiURL string) (api.Status, error)
 	// Events fetches the newest events of the member at apiURL since the given time, for the cluster overview.
-	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
+	Events(ctx context.Context, apiURL string, since time.Time, newest int) (eventlog.Lines, error)
 }
 
 // UpgradeStreamer is an optional part of a Client. Without it, a major upgrade clones this member instead of relinking it.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
@@ -43,7 +42,7 @@ type Loader struct {
 // residencyMeasurement is a count of the leader's hot pages that are resident on this standby. It is valid only for
 // that leader and that run of PostgreSQL.
 type residencyMeasurement struct {
-	health.Warmth
+	api.Warmth
 	at              time.Duration
 	leader          string
 	postmasterStart time.Time
@@ -88,7 +87,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 		return postgres.Warmth{}, err
 	}
 	l.last = &residencyMeasurement{
-		Warmth:          health.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
+		Warmth:          api.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
 		at:              l.host.Now(),
 		leader:          q.Leader,
 		postmasterStart: postmasterStart,
@@ -109,7 +108,7 @@ func (l *Loader) Cancel() {
 
 // LatestResidency returns the latest count of resident hot pages. It returns nil if there is none, if it is too old, or
 // if it was made for another leader or before a restart of PostgreSQL.
-func (l *Loader) LatestResidency() *health.Warmth {
+func (l *Loader) LatestResidency() *api.Warmth {
 	m := l.last
 	if m == nil || l.host.Now()-m.at > residencyMaxAge {
 		return nil

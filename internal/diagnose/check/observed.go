@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -24,15 +23,15 @@ const observedTimeout = 2 * time.Second
 // EvaluateObservation returns the verdict that the metrics, the status page, list and explain show. It applies the
 // rules of Evaluate, with the default thresholds, to what the agents have already observed, so it causes no work in
 // PostgreSQL or the DCS. If client is nil, the disks, slots and certificates of other members are not checked.
-func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) health.Verdict {
+func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.ClusterObservation) api.Verdict {
 	options := DefaultOptions()
 	options.omitSurvival = true
 	return verdictOf(Evaluate(collectDiagnostics(ctx, client, o), options))
 }
 
-func verdictOf(r Result) health.Verdict {
+func verdictOf(r Result) api.Verdict {
 	isNote := func(f Finding) bool { return f.Severity == OK }
-	v := health.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups,
+	v := api.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups,
 		Proxies: r.Proxies}
 	if r.Failover != nil {
 		v.FailoverPossible = &r.Failover.Possible

@@ -6,16 +6,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // withAdvice returns a copy of outages with a time breakdown and advice based on the current state of the cluster.
-func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
+func (s *clusterView) withAdvice(outages []incident.Outage) []incident.Outage {
 	outages = slices.Clone(outages)
 	for i := range outages {
 		o := &outages[i]
@@ -27,7 +28,7 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 			o.Advice = strings.TrimPrefix(o.Advice, adviceNoAction)
 			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + "."
 		}
-		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
+		if i == 0 && o.Kind == incident.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
 			o.Advice += " If the current leader fails: " + s.describeFailoverTime() + "."
 		}
 	}
@@ -37,28 +38,28 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 const adviceNoAction = "No action is needed. "
 
 // outageAdvice explains when such an outage recurs and what to do about it.
-func (s *clusterView) outageAdvice(o events.Outage) string {
+func (s *clusterView) outageAdvice(o incident.Outage) string {
 	server := fmt.Sprintf("Check the end of the PostgreSQL log on %s. The outage can recur until the cause is fixed.", o.From)
 	switch {
 	case o.By != "":
 		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
-	case o.Kind == events.KindRestore && o.Reason == events.ReasonRestoring:
+	case o.Kind == incident.KindRestore && o.Reason == eventlog.ReasonRestoring:
 		return "`pgregent restore --in-place --undo` reverses the latest restore in place, and brings its discarded commits back."
-	case o.Kind == events.KindRestore:
+	case o.Kind == incident.KindRestore:
 		return "Take a new base backup, and initialize standby clusters and logical consumers again."
-	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
+	case o.Kind == incident.KindVacancy && s.Config.StandbyCluster:
 		return "No action is needed. This is a standby cluster, which does not accept writes."
-	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Status.State == cluster.StateStarting:
+	case o.Kind == incident.KindVacancy && s.statusOf(s.Leader.Name).Status.State == cluster.StateStarting:
 		return fmt.Sprintf("%s is still the leader, and writes resume when its PostgreSQL has started. "+
 			"primary_start_timeout (%v) limits the wait if another member can take over.", s.Leader.Name, s.Config.PrimaryStartTimeout)
-	case o.Kind == events.KindVacancy && s.statusOf(s.Leader.Name).Err == nil:
+	case o.Kind == incident.KindVacancy && s.statusOf(s.Leader.Name).Err == nil:
 		// The forecast does not apply here, because it assumes that the leader's machine has failed.
 		return fmt.Sprintf("%s holds the lease and its agent is running, so no other member takes over until it "+
 			"releases the lease or fails to renew it.", s.Leader.Name)
-	case o.Kind == events.KindVacancy && s.leaderLossForecast.Leader != "":
+	case o.Kind == incident.KindVacancy && s.leaderLossForecast.Leader != "":
 		return fmt.Sprintf("No action is needed. %s will be promoted within %s.",
 			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage())
-	case o.Kind == events.KindVacancy:
+	case o.Kind == incident.KindVacancy:
 		return "No member can be promoted: " + s.leaderLossForecast.Why + describeRemedies(s.leaderLossForecast) + "."
 	}
 	switch policy.Reason(o.Reason) {
@@ -75,14 +76,14 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 			text += " With failsafe_mode, the leader keeps running during a DCS outage if it can reach the other members."
 		}
 		return text
-	case events.ReasonShutDown, policy.ReasonForeignServer:
+	case eventlog.ReasonShutDown, policy.ReasonForeignServer:
 		return "Use `pgregent restart` instead of pg_ctl, or run `pgregent pause` before you stop or start PostgreSQL yourself."
 	case policy.ReasonIneligibleLeader, policy.ReasonDataLost:
 		return fmt.Sprintf("Fix the cause on %s, or the outage can recur.", o.From)
-	case events.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
+	case eventlog.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
 		return server
-	case events.ReasonLost, "":
-		if o.Kind == events.KindFailover {
+	case eventlog.ReasonLost, "":
+		if o.Kind == incident.KindFailover {
 			text := fmt.Sprintf("Find out why %s failed or became unreachable.", o.From)
 			if s.Config.SynchronousMode == "" {
 				text += " With `synchronous_mode: quorum`, failover is faster and loses no acknowledged commits."
@@ -95,15 +96,15 @@ func (s *clusterView) outageAdvice(o events.Outage) string {
 }
 
 // describeAvoidableDelays describes the avoidable delays that prolonged an outage.
-func describeAvoidableDelays(o events.Outage) (text string) {
+func describeAvoidableDelays(o incident.Outage) (text string) {
 	took := map[string]time.Duration{} // A phase can occur more than once.
 	for _, p := range o.Phases {
 		took[p.Name] += time.Duration(p.Took)
 	}
-	if took[events.PhasePaused] >= time.Second {
+	if took[incident.PhasePaused] >= time.Second {
 		text += " The failover was delayed because the cluster was paused. Run `pgregent resume` after maintenance."
 	}
-	if took[events.PhaseStore] >= time.Second {
+	if took[incident.PhaseStore] >= time.Second {
 		text += " A DCS outage delayed the failover. Check the health of the DCS."
 	}
 	return text
@@ -119,7 +120,7 @@ func describeRemedies(f health.Forecast) string {
 
 // describePhases lists the activities of an outage that took noticeable time, in the order in which they began. An
 // activity that was interrupted by another is listed once.
-func describePhases(o events.Outage) string {
+func describePhases(o incident.Outage) string {
 	var activities, parts []string
 	took := map[string]time.Duration{}
 	for _, p := range o.Phases {
@@ -138,7 +139,7 @@ func describePhases(o events.Outage) string {
 }
 
 // describeWaitForOtherCandidate describes the time during which a member held the lease without a recorded term as the primary.
-func describeWaitForOtherCandidate(o events.Outage) string {
+func describeWaitForOtherCandidate(o incident.Outage) string {
 	for _, d := range o.Decisions {
 		if policy.Reason(d.Reason) == policy.ReasonPromoteTimeout {
 			return fmt.Sprintf("waiting for the promotion of %s, which stalled", d.Member)
@@ -148,16 +149,16 @@ func describeWaitForOtherCandidate(o events.Outage) string {
 }
 
 // describePhase describes what happens during a phase.
-func describePhase(phase string, o events.Outage) string {
+func describePhase(phase string, o incident.Outage) string {
 	if o.UnrecordedLeaders > 0 { // The lease that o.To waited for was not that of o.From.
 		switch policy.Reason(phase) {
 		case policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing:
 			return describeWaitForOtherCandidate(o)
 		}
 	}
-	if o.Released || o.Kind == events.KindSwitchover {
+	if o.Released || o.Kind == incident.KindSwitchover {
 		switch policy.Reason(phase) {
-		case events.PhaseNotice, policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonRepointing:
+		case incident.PhaseNotice, policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonRepointing:
 			return fmt.Sprintf("waiting for %s to stop and release the lease", o.From)
 		case policy.ReasonNotBest:
 			phase = string(policy.ReasonNoLeader)
@@ -166,16 +167,16 @@ func describePhase(phase string, o events.Outage) string {
 		}
 	}
 	switch policy.Reason(phase) {
-	case events.PhaseStandby:
+	case incident.PhaseStandby:
 		return "waiting for a synchronous standby"
-	case events.PhaseNotice:
+	case incident.PhaseNotice:
 		if o.AtMost {
 			return fmt.Sprintf("at most until %s detected the failure", o.To)
 		}
 		return fmt.Sprintf("until %s detected the failure", o.To)
-	case events.PhasePaused:
+	case incident.PhasePaused:
 		return "while the cluster was paused"
-	case events.PhaseStore:
+	case incident.PhaseStore:
 		return "while the DCS was unreachable"
 	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonWaitMembers, policy.ReasonNotBest, policy.ReasonRepointing,
 		policy.ReasonFailsafeGranted:
@@ -208,7 +209,7 @@ func describePhase(phase string, o events.Outage) string {
 	case policy.Reason(planned.TaskEndBranch):
 		return "archiving the last WAL"
 	case policy.ReasonRestoring, policy.Reason(planned.TaskInstallCopy):
-		if o.Kind != events.KindRestore {
+		if o.Kind != incident.KindRestore {
 			return "abandoning the restore"
 		}
 		return "installing the restored data"

@@ -5,14 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // During a bootstrap, the summary does not list every member as waiting for another one.
 func TestSummaryDuringBootstrap(t *testing.T) {
 	s := &clusterView{Cluster: cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize}})}
-	text, healthy := s.summary(health.Overview{})
+	text, healthy := s.summary(overview.Overview{})
 	require.Contains(t, text, "until a member has finished bootstrapping")
 	require.False(t, healthy)
 }

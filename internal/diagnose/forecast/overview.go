@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -36,7 +37,7 @@ type clusterView struct {
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // statuses holds the members' status and events. Forecasts are computed as in WhatIf.
-func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) health.Overview {
+func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) overview.Overview {
 	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses}
 	var all []events.Event
 	for _, a := range statuses {
@@ -49,7 +50,7 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 // that snap is the last content that it read. The outages in history are replaced by copies with advice, which the
 // result shares.
 func LocalOverview(scope, self string, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool, history *History,
-	now time.Time) health.Overview {
+	now time.Time) overview.Overview {
 	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
 	o := s.buildOverview(scope, *history, now)
 	history.Outages = o.Outages
@@ -66,13 +67,13 @@ func (s *clusterView) forecastLossOf(members ...string) (f health.Forecast, w *s
 	return simulateFailure(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *clusterView) buildOverview(scope string, history History, now time.Time) health.Overview {
+func (s *clusterView) buildOverview(scope string, history History, now time.Time) overview.Overview {
 	s.leaderLossForecast, s.simulation, s.successor = s.forecastLossOf(s.Leader.Name)
 	s.candidates = s.simulation.evaluateCandidates()
-	o := health.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
+	o := overview.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailoverTime(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
-		Members:     []health.MemberOverview{},
+		Members:     []overview.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.memberOverview(m))
@@ -104,7 +105,7 @@ func (s *clusterView) leaderPromotedAt() time.Time {
 
 // membersWithoutEvents returns the members whose events are unavailable, including those of the last outage whose keys
 // have expired.
-func (s *clusterView) membersWithoutEvents(o health.Overview) (names []string) {
+func (s *clusterView) membersWithoutEvents(o overview.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
 	}
@@ -131,9 +132,9 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 	return max(s.Status.Optime, s.statusOf(s.Leader.Name).Status.Location)
 }
 
-func (s *clusterView) memberOverview(m cluster.Member) health.MemberOverview {
+func (s *clusterView) memberOverview(m cluster.Member) overview.MemberOverview {
 	a := s.statusOf(m.Name)
-	o := health.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+	o := overview.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFencingGuarantee(a, s.Config.Pause), Problems: m.Problems, Pending: describePendingRestarts(m)}
 	if m.Preparing != "" {
 		o.Pending = append(o.Pending, "preparing the "+m.Preparing)
@@ -247,7 +248,7 @@ func (s *clusterView) describeDepartedMembers() string {
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
-func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCount int) {
+func (s *clusterView) problems(o overview.Overview) (issues []string, eligibleCount int) {
 	var unreachable, unhealthy, notRunning []string
 	for _, m := range o.Members {
 		if m.Eligible {
@@ -287,7 +288,7 @@ func (s *clusterView) problems(o health.Overview) (issues []string, eligibleCoun
 }
 
 // summary describes the cluster in one sentence and reports whether it is healthy.
-func (s *clusterView) summary(o health.Overview) (text string, healthy bool) {
+func (s *clusterView) summary(o overview.Overview) (text string, healthy bool) {
 	issues, eligibleCount := s.problems(o)
 	a := s.statusOf(o.Leader)
 	unmanaged := api.FindProblem(problemcode.UnmanagedPrimary, s.statuses...)
@@ -344,10 +345,10 @@ func (s *clusterView) summary(o health.Overview) (text string, healthy bool) {
 var errNotPolled = errors.New("the member has no REST API address in the DCS")
 
 // CopyLastContactTimes fills in the last contact with unreachable members from the previous overview.
-func CopyLastContactTimes(members []health.MemberOverview, last health.Overview) {
+func CopyLastContactTimes(members []overview.MemberOverview, last overview.Overview) {
 	for i := range members {
 		m := &members[i]
-		at := slices.IndexFunc(last.Members, func(o health.MemberOverview) bool { return o.Name == m.Name })
+		at := slices.IndexFunc(last.Members, func(o overview.MemberOverview) bool { return o.Name == m.Name })
 		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
 			continue
 		}

@@ -5,15 +5,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // unreachableLeader describes what member by knows when it reaches neither the leader nor the DCS. ok reports whether
 // that is enough to presume that no member accepts writes.
-func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.UnreachableLeader, ok bool) {
+func (s *clusterView) unreachableLeader(by string, now time.Time) (u incident.UnreachableLeader, ok bool) {
 	leader := s.Leader.Name
 	if err := s.statusOf(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
 		return u, false
@@ -21,7 +21,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
 		return u, false
 	}
-	u = events.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContactWith(leader)}
+	u = incident.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContactWith(leader)}
 	streams := false // a member still streams, or has not noticed the failure yet
 	for _, a := range s.statuses {
 		switch {
@@ -62,7 +62,7 @@ func acceptsWrites(a api.PollResult) bool {
 
 // correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
 // member, or another one, accepts writes.
-func (s *clusterView) correctForDCSOutage(o *health.Overview) {
+func (s *clusterView) correctForDCSOutage(o *overview.Overview) {
 	if other := slices.IndexFunc(s.statuses, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
 		s.showNewLeader(o, s.statuses[other].Member)
 		return
@@ -82,7 +82,7 @@ func (s *clusterView) correctForDCSOutage(o *health.Overview) {
 }
 
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
-func (s *clusterView) showNewLeader(o *health.Overview, leader string) {
+func (s *clusterView) showNewLeader(o *overview.Overview, leader string) {
 	unknown := "unknown, because " + o.By + " cannot reach the DCS"
 	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
 	o.Since, o.Why = History{Leaderships: o.Leaderships, Outages: o.Outages}.LeaderSince(leader)

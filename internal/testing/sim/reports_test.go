@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/testing/sim"
 )
 
 // Each kind of wrong statement is detected.
 func TestReportErrorsAreDetected(t *testing.T) {
-	type leadership = events.Leadership
-	type outage = events.Outage
+	type leadership = incident.Leadership
+	type outage = incident.Outage
 	for name, tamper := range map[string]func(*leadership, *outage){
 		"leader":                func(l *leadership, _ *outage) { l.Member = "x" },
 		"start of a leadership": func(l *leadership, _ *outage) { l.From = l.From.Add(-time.Minute) },
@@ -21,8 +21,8 @@ func TestReportErrorsAreDetected(t *testing.T) {
 		"previous leader":       func(_ *leadership, o *outage) { o.From = "x" },
 		"next leader":           func(_ *leadership, o *outage) { o.To = "x" },
 		"kind of outage":        func(_ *leadership, o *outage) { o.Kind = otherKind(o.Kind) },
-		"claim of no loss":      func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true} },
-		"claim of loss":         func(_ *leadership, o *outage) { o.Loss = events.Loss{Certain: true, Bytes: 1} },
+		"claim of no loss":      func(_ *leadership, o *outage) { o.Loss = incident.Loss{Certain: true} },
+		"claim of loss":         func(_ *leadership, o *outage) { o.Loss = incident.Loss{Certain: true, Bytes: 1} },
 	} {
 		noticed := 0
 		for seed := uint64(1); seed <= 30 && noticed == 0; seed++ {
@@ -41,8 +41,8 @@ func TestReportErrorsAreDetected(t *testing.T) {
 }
 
 func otherKind(kind string) string {
-	if kind == events.KindRestart {
-		return events.KindFailover
+	if kind == incident.KindRestart {
+		return incident.KindFailover
 	}
-	return events.KindRestart
+	return incident.KindRestart
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/testing/sim/simcluster"
 )
 
@@ -41,7 +41,7 @@ type Options struct {
 	// CheckReports compares the members' incident reports at the end of the run with what actually happened.
 	CheckReports bool
 	// Tamper, if not nil, modifies the incident reports. Result.ReportErrors then holds the errors that are found in them.
-	Tamper func([]events.Leadership, []events.Outage) `json:"-"`
+	Tamper func([]incident.Leadership, []incident.Outage) `json:"-"`
 }
 
 // Result is the outcome of one seed.

@@ -1,5 +1,11 @@
 package api
 
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
 // PrewarmPath is the endpoint that takes a PrewarmRequest and returns how many of the pages are resident, as a
 // postgres.Warmth.
 const PrewarmPath = "/prewarm"
@@ -11,4 +17,10 @@ type PrewarmRequest struct {
 	Seconds   float64 `json:"seconds"` // how long the leader waits for the response
 	Throttled bool    `json:"throttled,omitempty"`
 	Pages     []byte  `json:"pages"` // the result of postgres.Prewarmer.HotPages
+}
+
+// Warmth is a standby's latest measurement of how much of the primary's hot set it has in its shared buffers.
+type Warmth struct {
+	postgres.Warmth
+	MeasuredAt time.Time `json:"measured_at"`
 }

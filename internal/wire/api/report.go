@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -29,7 +28,7 @@ type Report struct {
 	Site            string
 	Tags            cluster.Tags
 	// Verdict is the member's latest evaluation of the cluster's health, or nil if it has none yet.
-	Verdict *health.Verdict
+	Verdict *Verdict
 	// Proxies lists the connected proxies, which change between HA cycles. All reports of a node have the same registry.
 	Proxies *ProxyRegistry
 	// Backups returns the current state of the backups, which changes between HA cycles, without blocking. It is nil unless

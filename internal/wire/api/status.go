@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -106,7 +105,7 @@ type PgregentStatus struct {
 	Subscriptions []postgres.Subscription `json:"subscriptions,omitempty"`
 	// Warmth is how many of the primary's hot pages are in this standby's shared buffers. It is nil unless the standby
 	// has recently loaded them.
-	Warmth *health.Warmth `json:"warmth,omitempty"`
+	Warmth *Warmth `json:"warmth,omitempty"`
 	// LeaderLastSeen is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
 	// failsafe grant request. It is zero if there was none or this node is the leader.
 	LeaderLastSeen time.Time `json:"leader_last_seen,omitzero"`

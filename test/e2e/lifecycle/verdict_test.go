@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
@@ -47,7 +48,7 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 	require.Contains(t, out, summary)
 	for _, m := range members {
 		require.Contains(t, m.Run("list"), summary)
-		var o health.Overview
+		var o overview.Overview
 		require.NoError(t, json.Unmarshal([]byte(get(m, "/overview")), &o))
 		require.Equal(t, health.SeverityCritical, o.Verdict.Severity)
 		require.Contains(t, get(m, "/metrics"), `code="failover_impossible",severity="critical",member=""} 1`)

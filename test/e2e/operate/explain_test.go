@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -51,7 +51,7 @@ func TestExplain(t *testing.T) {
 	require.WithinDuration(t, began.Add(outage), o.Since, 2*time.Second)
 	require.NotEmpty(t, o.Why)
 	last := o.Outages[0]
-	require.Equal(t, []string{events.KindFailover, old.Name, next.Name}, []string{last.Kind, last.From, last.To})
+	require.Equal(t, []string{incident.KindFailover, old.Name, next.Name}, []string{last.Kind, last.From, last.To})
 	require.WithinDuration(t, began, last.Began, 2*time.Second)
 	require.InDelta(t, outage.Seconds(), last.Ended.Sub(last.Began).Seconds(), 2)
 	for _, text := range []string{last.Cause, last.Why, last.After, last.Loss.Text, last.Advice} {

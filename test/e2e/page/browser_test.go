@@ -18,8 +18,8 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/health"
 	public "github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -30,20 +30,20 @@ var shots = flag.String("shots", "", "directory for screenshots; must be writabl
 type node struct {
 	rest.Node
 	mu   sync.Mutex
-	over health.Overview
+	over overview.Overview
 	err  error
 }
 
 func (n *node) Report() *rest.Report { return &rest.Report{} }
 
-func (n *node) Overview(context.Context) (health.Overview, error) {
+func (n *node) Overview(context.Context) (overview.Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.over, n.err
 }
 
 // setOverview replaces the result of Overview.
-func (n *node) setOverview(o health.Overview, err error) {
+func (n *node) setOverview(o overview.Overview, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over, n.err = o, err
@@ -162,7 +162,7 @@ func (b tab) setViewport(width int64, scheme string) {
 }
 
 // open loads the status page for a cluster overview.
-func (b tab) open(o health.Overview) *node {
+func (b tab) open(o overview.Overview) *node {
 	n := &node{over: o}
 	_, at := serve(b.t, n, rest.Options{}, "127.0.0.1:0")
 	do(b, chromedp.Navigate("http://"+at+"/ui"))

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -23,7 +24,7 @@ const day = 24 * time.Hour
 // now is the time of all fixtures. The page uses the member's clock, so the tests do not depend on today's date.
 var now = time.Date(2026, time.June, 15, 12, 0, 0, 0, time.UTC)
 
-func noLoss(why string) events.Loss { return events.Loss{Certain: true, Text: "none: " + why} }
+func noLoss(why string) incident.Loss { return incident.Loss{Certain: true, Text: "none: " + why} }
 
 func phases(of ...any) (out []events.Phase) {
 	for i := 0; i < len(of); i += 2 {
@@ -33,51 +34,51 @@ func phases(of ...any) (out []events.Phase) {
 }
 
 // outage completes o with a start time, a duration, and notes keyed by their offset from the start.
-func outage(o events.Outage, began time.Time, took time.Duration, notes map[time.Duration]events.Decision) events.Outage {
+func outage(o incident.Outage, began time.Time, took time.Duration, notes map[time.Duration]incident.Decision) incident.Outage {
 	o.Began, o.Ended = began.Truncate(time.Millisecond), began.Truncate(time.Millisecond).Add(took)
 	for at, n := range notes {
 		n.At = o.Began.Add(at)
 		o.Decisions = append(o.Decisions, n)
 	}
-	slices.SortFunc(o.Decisions, func(a, b events.Decision) int { return a.At.Compare(b.At) })
+	slices.SortFunc(o.Decisions, func(a, b incident.Decision) int { return a.At.Compare(b.At) })
 	return o
 }
 
-func switchover(from, to string, at time.Time) events.Outage {
-	return outage(events.Outage{Kind: events.KindSwitchover, From: from, To: to,
+func switchover(from, to string, at time.Time) incident.Outage {
+	return outage(incident.Outage{Kind: incident.KindSwitchover, From: from, To: to,
 		Phases: phases("stop", 0.102, "promote", 0.179),
 		Cause:  "an operator requested a switchover to " + to, Why: "named in the switchover request",
 		Loss:  noLoss(to + " had all WAL before it was promoted"),
 		After: from + " rejoined as a replica of " + to + " after 0.9 s",
-	}, at, 281*time.Millisecond, map[time.Duration]events.Decision{
+	}, at, 281*time.Millisecond, map[time.Duration]incident.Decision{
 		-700 * time.Millisecond: {Member: from, Reason: "switchover", Detail: "handing over to " + to},
 		102 * time.Millisecond:  {Member: from, Reason: "releasing", Detail: "PostgreSQL is stopped; releasing the lease to " + to},
 	})
 }
 
-func restart(at time.Time) events.Outage {
-	return outage(events.Outage{Kind: events.KindRestart, From: fra2, To: fra2,
+func restart(at time.Time) incident.Outage {
+	return outage(incident.Outage{Kind: incident.KindRestart, From: fra2, To: fra2,
 		Cause:  "PostgreSQL crashed: server process (PID 48213) was terminated by signal 9: Killed",
 		Why:    "it still held the lease, and a restart was faster than a failover",
 		Loss:   noLoss("the same server recovered"),
 		Advice: "check the kernel log for the out-of-memory killer",
 		Phases: phases("notice", 0.04, "start", 1.62, "recover", 0.48),
-	}, at, 2140*time.Millisecond, map[time.Duration]events.Decision{
+	}, at, 2140*time.Millisecond, map[time.Duration]incident.Decision{
 		40 * time.Millisecond: {Member: fra2, Reason: "restarting", Detail: "PostgreSQL is down; restarting it"},
 	})
 }
 
-func failover(at time.Time) events.Outage {
-	return outage(events.Outage{Kind: events.KindFailover, From: fra2, To: ams1, AtMost: true,
+func failover(at time.Time) incident.Outage {
+	return outage(incident.Outage{Kind: incident.KindFailover, From: fra2, To: ams1, AtMost: true,
 		Cause: "the host of " + fra2 + " became unreachable",
 		Why:   ams1 + " was the only eligible replica; " + fra1 + " was being reinitialized",
 		After: fra2 + " returned after 18 min, was rewound and rejoined as a replica",
-		Loss: events.Loss{Certain: true, Bytes: 81_920,
+		Loss: incident.Loss{Certain: true, Bytes: 81_920,
 			Text: "80 kB of WAL, preserved on " + fra2 + " in data.pgregent/lost"},
 		Advice:       "set synchronous_mode to quorum to prevent data loss in a failover",
 		PhaseSummary: "1.4 s detecting the failure, 3.9 s waiting for the lease to expire, 1.1 s promoting PostgreSQL",
 		Phases:       phases("revoking", 1.41, "wait-lease", 3.9, "acquiring", 0.112, "promote", 0.99),
-	}, at, 6412*time.Millisecond, map[time.Duration]events.Decision{
+	}, at, 6412*time.Millisecond, map[time.Duration]incident.Decision{
 		1100 * time.Millisecond: {Member: ams1, Reason: "wait-lease", Detail: `waiting for the lease of pg-fra-2 to expire`},
 		1300 * time.Millisecond: {Member: fra1, Reason: "not-eligible", Detail: "clone in progress: 62%"},
 		5310 * time.Millisecond: {Member: ams1, Reason: "acquiring", Detail: "acquiring the lease as the only candidate"},
@@ -85,8 +86,8 @@ func failover(at time.Time) events.Outage {
 	})
 }
 
-func member(name, host, role string, lag int64) health.MemberOverview {
-	return health.MemberOverview{Name: name, Host: host, Page: "http://" + host + "/ui",
+func member(name, host, role string, lag int64) overview.MemberOverview {
+	return overview.MemberOverview{Name: name, Host: host, Page: "http://" + host + "/ui",
 		Role: role, State: "running", Upstream: fra1, Timeline: 9,
 		LSN: wal.LSN(0x2B5D0148E0 - lag), Lag: &lag, Reachable: true, Version: "0.2.0", Bounded: true, Eligible: true,
 		Fence: "a primary stops by its lease deadline, even if the agent fails", Detail: "following " + fra1,
@@ -95,17 +96,17 @@ func member(name, host, role string, lag int64) health.MemberOverview {
 
 // healthy returns a writable three-member cluster whose history has a switchover, a restart in place, a failover with
 // data loss, and another switchover.
-func healthy() health.Overview {
-	o := health.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
+func healthy() overview.Overview {
+	o := overview.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
 		Summary:          fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
 		Commits:          "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
 		FailoverForecast: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
 		Archive:          "nothing is pending before 2B/5C000000, and no gap is known; its contents were not checked",
 		Failsafe:         "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
-		Members: []health.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
+		Members: []overview.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
 			member(fra2, "10.0.1.12:5432", "quorum standby", 0),
 			member(ams1, "10.8.0.7:5432", "quorum standby", 1_198_304)},
-		Outages: []events.Outage{switchover(ams1, fra1, now.Add(-50*time.Hour)), failover(now.Add(-3 * day)),
+		Outages: []incident.Outage{switchover(ams1, fra1, now.Add(-50*time.Hour)), failover(now.Add(-3 * day)),
 			restart(now.Add(-12 * day)), switchover(fra1, fra2, now.Add(-33*day))},
 	}
 	m := o.Members
@@ -116,29 +117,29 @@ func healthy() health.Overview {
 	m[2].Next = "eligible, but " + fra2 + " has more WAL"
 	until := time.Time{}
 	for i, x := range o.Outages {
-		o.Leaderships = append(o.Leaderships, events.Leadership{Member: x.To, Epoch: uint64(9 - i), From: x.Ended,
+		o.Leaderships = append(o.Leaderships, incident.Leadership{Member: x.To, Epoch: uint64(9 - i), From: x.Ended,
 			Until: until, PresumedEnd: i == 2})
 		until = x.Began
 	}
-	o.Leaderships = append(o.Leaderships, events.Leadership{Member: fra1, Epoch: 5, From: now.Add(-41 * day),
+	o.Leaderships = append(o.Leaderships, incident.Leadership{Member: fra1, Epoch: 5, From: now.Add(-41 * day),
 		Until: until})
 	o.Since = o.Leaderships[0].From
 	return o
 }
 
 // down returns the healthy cluster after its leader's disk filled up, with no eligible candidate.
-func down() health.Overview {
+func down() overview.Overview {
 	const full = "the WAL file system (/srv/pg/wal) is full: 3 MB available; free some space"
 	o, began := healthy(), now.Add(-4*time.Minute-12*time.Second)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary, o.Commits = "The cluster has no leader and accepts no writes", "none, because there is no leader"
 	o.FailoverForecast = "no member can be promoted: the disk of " + fra2 + " is full"
 	o.Leaderships[0].Until, o.Leaderships[0].PresumedEnd = began, true
-	lost := outage(events.Outage{Kind: events.KindVacancy, From: fra1, Phases: phases("wait-lease", 8.2),
+	lost := outage(incident.Outage{Kind: incident.KindVacancy, From: fra1, Phases: phases("wait-lease", 8.2),
 		Cause:  "PostgreSQL on " + fra1 + ` exited: could not write to file "pg_wal/xlogtemp.4711": No space left on device`,
-		Loss:   events.Loss{Text: "unknown until " + fra1 + " returns"},
+		Loss:   incident.Loss{Text: "unknown until " + fra1 + " returns"},
 		Advice: "free disk space on " + fra1 + " or " + fra2,
-	}, began, 0, map[time.Duration]events.Decision{
+	}, began, 0, map[time.Duration]incident.Decision{
 		120 * time.Millisecond: {Member: fra1, Reason: "ineligible-leader", Detail: "the WAL file system is full"},
 		8 * time.Second:        {Member: fra2, Reason: "not-eligible", Detail: "the WAL file system is full"},
 	})
@@ -156,15 +157,15 @@ func down() health.Overview {
 	gone.Fence = `unreachable: Get "https://10.8.0.7:8008/patroni": dial tcp 10.8.0.7:8008: i/o timeout`
 	gone.Next = "ineligible: unreachable"
 	o.MissingEvents = []string{ams1}
-	o.Incidents = []events.Incident{{Kind: events.IncidentEventsMissing, Members: []string{fra2}, Until: now.Add(-time.Hour),
+	o.Incidents = []incident.Incident{{Kind: incident.KindEventsMissing, Members: []string{fra2}, Until: now.Add(-time.Hour),
 		Text: "the event log of " + fra2 + " is missing"}}
 	return o
 }
 
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
-func isolated() health.Overview {
+func isolated() overview.Overview {
 	o, lastSeen := healthy(), now.Add(-47*time.Second)
-	u := events.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
+	u := incident.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
 		Lease: lastSeen.Add(time.Minute), Unreachable: []string{ams1}}
 	o.Leaderships, o.Outages = u.AddPresumedOutage(o.Leaderships, o.Outages, now)
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
@@ -182,14 +183,14 @@ func isolated() health.Overview {
 }
 
 // empty returns a two-member cluster without history.
-func empty() health.Overview {
+func empty() overview.Overview {
 	o := healthy()
 	o.Members, o.Leaderships, o.Outages, o.Since = o.Members[:2], nil, nil, now.Add(-90*time.Second)
 	return o
 }
 
 // year returns a nine-member cluster with cascading replication and n outages in one year.
-func year(n int) health.Overview {
+func year(n int) overview.Overview {
 	o := healthy()
 	for i := range 6 {
 		o.Members = append(o.Members, member(fmt.Sprintf("pg-more-%d", i+1), "10.0.2.1:5432", "replica", int64(i)<<18))
@@ -203,14 +204,14 @@ func year(n int) health.Overview {
 		x := samples[r.IntN(len(samples))]
 		shift := at.Sub(x.Ended)
 		x.Began, x.Ended, x.To, x.Decisions = x.Began.Add(shift), at, leader, slices.Clone(x.Decisions)
-		if x.From = o.Members[r.IntN(len(o.Members))].Name; x.Kind == events.KindRestart {
+		if x.From = o.Members[r.IntN(len(o.Members))].Name; x.Kind == incident.KindRestart {
 			x.From = x.To
 		}
 		for i := range x.Decisions {
 			x.Decisions[i].At = x.Decisions[i].At.Add(shift)
 		}
 		o.Outages = append(o.Outages, x)
-		o.Leaderships = append(o.Leaderships, events.Leadership{Member: leader, From: at, Until: until})
+		o.Leaderships = append(o.Leaderships, incident.Leadership{Member: leader, From: at, Until: until})
 		leader, until = x.From, x.Began
 		at = at.Add(-time.Duration(r.ExpFloat64()*float64(364*day)/float64(n)) - 10*time.Second)
 	}

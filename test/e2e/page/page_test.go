@@ -18,7 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -28,15 +30,15 @@ func TestHealth(t *testing.T) {
 	n := b.open(healthy())
 	for _, c := range []struct {
 		verdict string
-		change  func(o *health.Overview)
+		change  func(o *overview.Overview)
 	}{
-		{"Degraded", func(o *health.Overview) { o.Healthy = false }},
-		{"Critical", func(o *health.Overview) { o.SetVerdict(health.Verdict{Severity: health.SeverityCritical}) }},
-		{"Paused", func(o *health.Overview) { o.Healthy, o.Paused = false, true }},
-		{"Not accepting writes", func(o *health.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
-		{"Healthy standby cluster", func(o *health.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
-		{"Leader unreachable", func(o *health.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
-		{"No leader for 4 min", func(o *health.Overview) { *o = down() }},
+		{"Degraded", func(o *overview.Overview) { o.Healthy = false }},
+		{"Critical", func(o *overview.Overview) { o.SetVerdict(api.Verdict{Severity: health.SeverityCritical}) }},
+		{"Paused", func(o *overview.Overview) { o.Healthy, o.Paused = false, true }},
+		{"Not accepting writes", func(o *overview.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
+		{"Healthy standby cluster", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
+		{"Leader unreachable", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
+		{"No leader for 4 min", func(o *overview.Overview) { *o = down() }},
 	} {
 		o := healthy()
 		c.change(&o)
@@ -262,7 +264,7 @@ func TestLayoutAndContrast(t *testing.T) {
 	b := startBrowser(t)
 	long := healthy()
 	long.Members[1].Name = strings.Repeat("x", 200)
-	for name, o := range map[string]health.Overview{"healthy": healthy(), "down": down(), "isolated": isolated(),
+	for name, o := range map[string]overview.Overview{"healthy": healthy(), "down": down(), "isolated": isolated(),
 		"empty": empty(), "nine": year(60), "long": long} {
 		b.open(o)
 		b.press(o.Members[1].Name)
@@ -310,7 +312,7 @@ func TestLive(t *testing.T) {
 	b.press(ams1)
 	b.untilText("#members", "Last seen\n2026-06-15 11:57:00")
 
-	n.setOverview(health.Overview{}, errors.New("the DCS is unreachable"))
+	n.setOverview(overview.Overview{}, errors.New("the DCS is unreachable"))
 	b.untilText("#stale", "The DCS is unreachable. Showing data from 2026-06-15 12:00:00")
 	require.Equal(t, "Unknown last known state: No leader", b.textOf("h1"))
 	n.setOverview(healthy(), nil)

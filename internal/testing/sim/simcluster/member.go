@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -322,7 +322,7 @@ func (p peers) WatchHeartbeats(ctx context.Context, url string, interval, overdu
 }
 
 // Events returns a member's event log.
-func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
+func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all eventlog.Lines, err error) {
 	p.a.checkSchedulerYielded("Peers.Events")
 	err = p.call(ctx, url, func(to *Node) {
 		if to.agent.node != nil {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -142,7 +142,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	require.Equal(t, []string{"b"}, later.MissingEvents)
 	require.Equal(t, o.Since, later.Since, "a restart does not begin a new leadership")
 	require.Equal(t, o.Why, later.Why)
-	require.Equal(t, events.KindRestart, later.Outages[0].Kind)
+	require.Equal(t, incident.KindRestart, later.Outages[0].Kind)
 }
 
 // TestOverviewWithoutStore checks that the overview during a DCS outage matches the actual behavior.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 )
 
 // writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
@@ -92,11 +93,11 @@ func (w *World) EventLogs() (all []events.Event) {
 
 // CheckIncidentReports compares the incident reports reconstructed from the members' event logs with what actually happened.
 // It returns a description of each error, and the number of reported outages.
-func (w *World) CheckIncidentReports(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
+func (w *World) CheckIncidentReports(change func([]incident.Leadership, []incident.Outage)) (wrong []string, outages int) {
 	if !slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.agent != nil && n.agent.node != nil }) {
 		return nil, 0 // no running agent could have recorded the latest events
 	}
-	leaders, all := events.Reconstruct(w.EventLogs(), wallClock(w.now))
+	leaders, all := incident.Reconstruct(w.EventLogs(), wallClock(w.now))
 	if change != nil {
 		change(leaders, all)
 	}
@@ -129,7 +130,7 @@ func simTimeOf(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
 func withinTolerance(a, b time.Duration) bool { return (a - b).Abs() <= reportTolerance }
 
 // checkLeadership verifies that the member, and no other, accepted writes during the reported period.
-func (p *writeHistory) checkLeadership(l events.Leadership, errorf func(string, ...any)) {
+func (p *writeHistory) checkLeadership(l incident.Leadership, errorf func(string, ...any)) {
 	from, until := simTimeOf(l.From), time.Duration(1<<62)
 	if !l.Until.IsZero() {
 		until = simTimeOf(l.Until)
@@ -171,7 +172,7 @@ func (p *writeHistory) otherWriterAt(n *Node, at time.Duration) bool {
 
 // intervalAfter returns the interval that ended an outage: the one of the reported member that began closest to at. It
 // returns nil if there is none.
-func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *writableInterval) {
+func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found *writableInterval) {
 	for i := range p.intervals {
 		late := reportTolerance / 10
 		if p.intervals[i].n.isPatroni { // Patroni's timestamps are whole seconds
@@ -187,7 +188,7 @@ func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *
 
 // intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
-func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) (found *writableInterval) {
+func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage) (found *writableInterval) {
 	at, late := simTimeOf(o.Began), reportTolerance
 	if o.AtMost { // it may have begun to write later than other members report
 		late = maxTimeToFirstWrite
@@ -209,7 +210,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) 
 }
 
 // checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
-func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf func(string, ...any)) {
+func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
 		until = simTimeOf(o.Ended) - time.Duration(o.StandbyWait) // when the next primary began to accept writes
@@ -260,22 +261,22 @@ func (p *writeHistory) checkOutage(o events.Outage, now time.Duration, errorf fu
 		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
 	wasRestoredInPlace := slices.ContainsFunc(after.n.w.oracle.committedForks, after.firstWALTip.contains)
-	if o.Kind == events.KindRestore && (after.n.wasRestored || wasRestoredInPlace) {
+	if o.Kind == incident.KindRestore && (after.n.wasRestored || wasRestoredInPlace) {
 		return // It does not depend on how the last primary stopped, and its loss is not reported as certain.
 	}
 	// A primary that shuts down after its standbys have replaced it has handed nothing over.
 	handedOver := before.endedByHandover && before.until <= after.from
 	graceful := handedOver || before.lastWALTip != nil && before.endedCleanly
-	if restart := before.n == after.n; restart != (o.Kind == events.KindRestart) ||
-		o.Kind == events.KindSwitchover && !graceful ||
-		o.Kind == events.KindFailover && handedOver && before.endedCleanly && !o.AtMost {
+	if restart := before.n == after.n; restart != (o.Kind == incident.KindRestart) ||
+		o.Kind == incident.KindSwitchover && !graceful ||
+		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && !o.AtMost {
 		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)
 }
 
 // checkLoss verifies a data loss that is reported as certain.
-func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterval, of string, errorf func(string, ...any)) {
+func (p *writeHistory) checkLoss(o incident.Outage, before, after *writableInterval, of string, errorf func(string, ...any)) {
 	if !o.Loss.Certain {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/rest"
 )
 
@@ -27,7 +27,7 @@ func TestOutageDelayCauses(t *testing.T) {
 	require.Regexp(t, "; the cluster was paused from .* to .*, which disables automatic restart and failover$",
 		o.Outages[0].Cause)
 	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].PhaseSummary)
-	require.Equal(t, events.IncidentPaused, o.Incidents[0].Kind)
+	require.Equal(t, incident.KindPaused, o.Incidents[0].Kind)
 
 	cut := []string{"run 20s", "cut a dcs", "cut b dcs", "cut c dcs", "run 60s", "heal", "run 40s"}
 	o = overviewAfter(append([]string{"cluster a b c"}, cut...)...)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -127,14 +127,14 @@ func TestOverviewReportsRestoreInPlace(t *testing.T) {
 		faultIn                          cluster.OperationState
 		kind, cause, loss, after, advice string
 	}{
-		"committed": {kind: events.KindRestore, cause: "restored the cluster in place to ", loss: discarded, advice: undo},
+		"committed": {kind: incident.KindRestore, cause: "restored the cluster in place to ", loss: discarded, advice: undo},
 		"leader lost after the commit": {faultIn: cluster.RestoreCommitted, fault: "kill a; run 30s; restart a",
-			kind: events.KindRestore, cause: "took over from a during the cutover", loss: discarded, advice: undo,
+			kind: incident.KindRestore, cause: "took over from a during the cutover", loss: discarded, advice: undo,
 			after: "a restore in place had replaced its data"},
-		"abandoned": {before: "fail a restore-archive; ", kind: events.KindRestart,
+		"abandoned": {before: "fail a restore-archive; ", kind: incident.KindRestart,
 			cause: "stopped for a restore in place to .*; the restore in place was abandoned: ", loss: "^none", advice: "did not take effect"},
 		"leader lost before the commit": {faultIn: cluster.RestoreCutover, fault: "kill a; run 30s; restart a",
-			kind: events.KindFailover, cause: "the restore in place was abandoned: a lost"},
+			kind: incident.KindFailover, cause: "the restore in place was abandoned: a lost"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := &restoreRun{t: t, scenario: NewScenario(Options{}, true)}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -73,7 +73,7 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 	if b.cfg.PostBootstrap == "" {
 		return nil
 	}
-	words, err := exec.Split(b.cfg.PostBootstrap)
+	words, err := cmdline.Split(b.cfg.PostBootstrap)
 	if err != nil || len(words) == 0 {
 		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
 	}
@@ -85,7 +85,7 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 	defer remove()
 	env = append(env, "PGOPTIONS=-c synchronous_commit=local -c statement_timeout=0")
 	args := append(words[1:], b.client.ScriptConnInfo(b.client.WorkingCredentials(pgclient.Superuser), host, port))
-	ctx, cancel := exec.WithTimeout(ctx, b.cfg.PostBootstrapTimeout)
+	ctx, cancel := cmdline.WithTimeout(ctx, b.cfg.PostBootstrapTimeout)
 	defer cancel()
 	if _, err := b.programs.Run(ctx, programs.Invocation{Program: words[0], Args: args, Env: env, Dir: ".", IsUserProgram: true, EchoOutput: true}); err != nil {
 		return fmt.Errorf("post_bootstrap: %w", err)

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/callbacks/exec"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -96,7 +96,7 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 // ValidateMethod validates the configuration of a method without running it.
 func ValidateMethod(m postgres.Method) error {
 	if m.Command() != "" {
-		if words, err := exec.Split(m.Command()); err != nil || len(words) == 0 {
+		if words, err := cmdline.Split(m.Command()); err != nil || len(words) == 0 {
 			return errors.New("command is empty or has an unterminated quote")
 		}
 	} else if m.Name == "pgbackrest" {

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -23,7 +23,7 @@ const scriptServerStopTimeout = 30 * time.Minute
 // succeeds, its background processes keep running until KillScriptProcesses is called: a script may leave pg_receivewal
 // behind to collect WAL until the replica streams.
 func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
-	words, err := exec.Split(line)
+	words, err := cmdline.Split(line)
 	if err != nil || len(words) == 0 {
 		return fmt.Errorf("invalid script command: %w", err)
 	}

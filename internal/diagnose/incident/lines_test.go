@@ -1,4 +1,4 @@
-package events_test
+package incident_test
 
 import (
 	"encoding/json"
@@ -6,13 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Corrupt lines are skipped, and the others are decoded unchanged.
 func TestLines(t *testing.T) {
 	all := eventsFor(3)
-	lines := events.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "kind": "became-primary"}` + "\n")
+	lines := eventlog.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "kind": "became-primary"}` + "\n")
 	for _, e := range all {
 		line, err := json.Marshal(e)
 		require.NoError(t, err)
@@ -25,8 +25,8 @@ func TestLines(t *testing.T) {
 		if head.Kind == "" {
 			continue
 		}
-		require.Equal(t, events.Header{At: all[n].At, Member: all[n].Member, Kind: all[n].Kind}, head)
-		require.Equal(t, all[n:n+1], events.Lines(line).Parse())
+		require.Equal(t, eventlog.Header{At: all[n].At, Member: all[n].Member, Kind: all[n].Kind}, head)
+		require.Equal(t, all[n:n+1], eventlog.Lines(line).Parse())
 		n++
 	}
 	require.Len(t, all, n)

@@ -1,10 +1,12 @@
-package events
+package incident
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -14,8 +16,8 @@ type term struct {
 	firstEpoch, lastEpoch uint64 // first and last epoch; 0 if unknown
 	timeline              wal.Timeline
 	from, until           uncertainTime
-	startEvent, endEvent  *Event // the member's own events for the start and the end; nil if missing
-	mayIncludePatroni     bool   // the cluster may have had Patroni members; see markPatroniTerms
+	startEvent, endEvent  *events.Event // the member's own events for the start and the end; nil if missing
+	mayIncludePatroni     bool          // the cluster may have had Patroni members; see markPatroniTerms
 }
 
 func (t term) toLeadership() Leadership {
@@ -34,7 +36,7 @@ func (t term) hasEpoch(member string, epoch uint64) bool {
 }
 
 // matches reports whether t is the term that l describes.
-func (t term) matches(l PreviousLeader) bool {
+func (t term) matches(l events.PreviousLeader) bool {
 	return t.hasEpoch(l.Member, l.Epoch) && (t.lastEpoch != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
 }
 
@@ -133,20 +135,20 @@ const reasonRestarting = "restarting"
 
 // selfReportedTerms returns the terms that members recorded themselves, and the stop events of terms whose start is
 // lost.
-func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
+func (h *history) selfReportedTerms() (terms []term, ends []*events.Event) {
 	open := map[string]int{} // index of the member's open term
-	for e := range h.eventsOfKind(BecamePrimary, ContinuedPrimary, StoppedWrites) {
+	for e := range h.eventsOfKind(events.BecamePrimary, eventlog.ContinuedPrimary, events.StoppedWrites) {
 		i, is := open[e.Member]
 		forgot := is && terms[i].lastEpoch != e.Epoch && h.findLogGap(e.Member, terms[i].from.at, e.At) != nil
 		switch {
-		case e.Kind == StoppedWrites && (!is || forgot):
+		case e.Kind == events.StoppedWrites && (!is || forgot):
 			ends = append(ends, e)
 			delete(open, e.Member)
-		case is && e.Kind == ContinuedPrimary && !forgot:
+		case is && e.Kind == eventlog.ContinuedPrimary && !forgot:
 			terms[i].lastEpoch = max(terms[i].lastEpoch, e.Epoch)
-		case is && e.Kind == BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].lastEpoch == e.Epoch:
+		case is && e.Kind == events.BecamePrimary && e.Last == nil && e.Reason != reasonRestarting && terms[i].lastEpoch == e.Epoch:
 			// The member lost its log and is repeating a known term.
-		case e.Kind == StoppedWrites:
+		case e.Kind == events.StoppedWrites:
 			t := &terms[i]
 			if t.until, t.endEvent = uncertainTimeOf(e), e; !t.from.isPrecise() && e.Since.Equal(t.from.at) {
 				t.until.lowerBound = t.from.lowerBound // Neither the start nor the end of the term was observed.
@@ -164,15 +166,15 @@ func (h *history) selfReportedTerms() (terms []term, ends []*Event) {
 // termStart returns when the member that recorded e began to accept writes. If e records no lease acquisition, and the
 // member either lost events or was restarted after an unrecorded term, it was already the leader before e. The other
 // members' events are then more accurate.
-func (h *history) termStart(e *Event, before []term) uncertainTime {
+func (h *history) termStart(e *events.Event, before []term) uncertainTime {
 	at := uncertainTimeOf(e)
 	if e.Last != nil || e.Reason != reasonRestarting && h.findLogGap(e.Member, time.Time{}, e.At) == nil ||
 		slices.ContainsFunc(before, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }) {
 		return at
 	}
-	for f := range h.eventsOfKind(Follows, Promoted) {
-		same := f.Kind == Follows && f.Epoch == e.Epoch && e.Epoch != 0 ||
-			f.Kind == Promoted && f.Timeline == e.Timeline
+	for f := range h.eventsOfKind(events.Follows, eventlog.Promoted) {
+		same := f.Kind == events.Follows && f.Epoch == e.Epoch && e.Epoch != 0 ||
+			f.Kind == eventlog.Promoted && f.Timeline == e.Timeline
 		if f.Other != e.Member || !same {
 			continue
 		}
@@ -191,7 +193,7 @@ func (h *history) termStart(e *Event, before []term) uncertainTime {
 // inferredTerms returns the terms that their leaders did not record, from the events of their replicas and from the
 // `history` key. A Patroni member has no epochs, so its terms are distinguished by timeline.
 func (h *history) inferredTerms(own []term) (terms []term) {
-	for e := range h.eventsOfKind(Promoted) {
+	for e := range h.eventsOfKind(eventlog.Promoted) {
 		same := func(t term) bool { // The `history` key does not name the new timeline, so members may guess different IDs.
 			return t.member == e.Other && (t.timeline == e.Timeline || t.from.at.Sub(e.Began).Abs() < maxObservedUncertainty)
 		}
@@ -200,7 +202,7 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: uncertainTime{at: e.Began, imprecise: true}})
 		}
 	}
-	for e := range h.eventsOfKind(Follows) {
+	for e := range h.eventsOfKind(events.Follows) {
 		same := func(t term) bool {
 			return t.member == e.Other && (t.lastEpoch != 0 && t.hasEpoch(e.Other, e.Epoch) ||
 				(t.lastEpoch == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
@@ -233,7 +235,7 @@ func (h *history) inferredTerms(own []term) (terms []term) {
 // continuedTermIndex returns the index of the term to which the Follows event e belongs, if e names a Patroni leader
 // and no start time. That is the leader's latest term, unless there has been another leader since. Timelines are not
 // compared, because the `history` key may show a different timeline ID. It returns -1 if there is no such term.
-func continuedTermIndex(e *Event, own, others []term) int {
+func continuedTermIndex(e *events.Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
 		if !t.from.at.After(e.At) && (last < 0 || t.from.at.After(others[last].from.at)) {
@@ -251,7 +253,7 @@ func continuedTermIndex(e *Event, own, others []term) int {
 
 // inferredTermStart returns the earliest time at which the leader that e refers to is known to have accepted writes. That is
 // when it announced its timeline, provided it did so in this term. It may have begun long before.
-func (h *history) inferredTermStart(e *Event, own, others []term) uncertainTime {
+func (h *history) inferredTermStart(e *events.Event, own, others []term) uncertainTime {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.lastEpoch < e.Epoch
 	}
@@ -291,7 +293,7 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
 	for _, e := range h.previousLeaderEvents {
 		l := e.Last
-		if !t.matches(*l) || !e.At.After(t.from.at) || e.Kind == Started && l.Epoch == 0 {
+		if !t.matches(*l) || !e.At.After(t.from.at) || e.Kind == events.Started && l.Epoch == 0 {
 			// Skip events about another term with the same epoch, which repeats if the lease record is deleted, and
 			// about a previous run that was not the leader.
 			continue
@@ -312,12 +314,12 @@ func (h *history) lastActivityAt(t term) (at time.Time) {
 // leaderlessSince returns when other members found the cluster without a leader after term t, or zero if they did not.
 // If t is a Patroni member's term that another member missed, that member's event names the leader before t.
 func (h *history) leaderlessSince(t term) (at time.Time) {
-	for e := range h.eventsOfKind(NoLeader, Follows) {
+	for e := range h.eventsOfKind(events.NoLeader, events.Follows) {
 		switch {
 		case !e.At.After(t.from.at):
-		case e.Kind == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.lastEpoch == 0 && e.At.Sub(t.from.at) > maxObservedUncertainty):
+		case e.Kind == events.NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.lastEpoch == 0 && e.At.Sub(t.from.at) > maxObservedUncertainty):
 			at = e.At
-		case e.Kind == Follows && t.hasEpoch(e.Other, e.Epoch):
+		case e.Kind == events.Follows && t.hasEpoch(e.Other, e.Epoch):
 			at = time.Time{}
 		}
 	}

@@ -1,9 +1,12 @@
-package events
+package incident
 
 import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Reconstruct reconstructs the leaderships and the outages between them, newest first, from the events of all members.
@@ -12,7 +15,7 @@ import (
 //
 // The members' clocks may differ slightly. A failed member or a Patroni member contributes no events, so its part is
 // inferred from the events of the others.
-func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages []Outage) {
+func Reconstruct(all []events.Event, now time.Time) (leaderships []Leadership, outages []Outage) {
 	h := newHistory(all, now)
 	terms := h.terms()
 	for i, t := range terms {
@@ -31,20 +34,20 @@ func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages 
 
 // history holds the events of all members, sorted and deduplicated.
 type history struct {
-	events               []*Event
+	events               []*events.Event
 	now                  time.Time
-	previousLeaderEvents []*Event // events that describe a previous leader
-	logGaps              []*Event // events that mark a gap in a member's log
+	previousLeaderEvents []*events.Event // events that describe a previous leader
+	logGaps              []*events.Event // events that mark a gap in a member's log
 
 	pauseIncidents, dcsIncidents []Incident // cluster pauses and DCS outages
 }
 
-func newHistory(all []Event, now time.Time) *history {
-	h := &history{events: make([]*Event, len(all)), now: now}
+func newHistory(all []events.Event, now time.Time) *history {
+	h := &history{events: make([]*events.Event, len(all)), now: now}
 	for i := range all {
 		h.events[i] = &all[i]
 	}
-	slices.SortStableFunc(h.events, func(a, b *Event) int {
+	slices.SortStableFunc(h.events, func(a, b *events.Event) int {
 		return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Member, b.Member))
 	})
 	once := h.events[:0]
@@ -58,7 +61,7 @@ func newHistory(all []Event, now time.Time) *history {
 		if e.Last != nil && e.Last.Member != "" {
 			h.previousLeaderEvents = append(h.previousLeaderEvents, e)
 		}
-		if e.Kind == LogGap {
+		if e.Kind == events.LogGap {
 			h.logGaps = append(h.logGaps, e)
 		}
 	}
@@ -67,7 +70,7 @@ func newHistory(all []Event, now time.Time) *history {
 }
 
 // isDuplicate reports whether e already occurs in the sorted events before.
-func isDuplicate(before []*Event, e *Event) bool {
+func isDuplicate(before []*events.Event, e *events.Event) bool {
 	for _, o := range slices.Backward(before) {
 		if !o.At.Equal(e.At) || o.Member != e.Member {
 			return false
@@ -103,8 +106,8 @@ func (i uncertainTime) earliest() time.Time {
 	return i.lowerBound
 }
 
-func uncertainTimeOf(e *Event) uncertainTime {
-	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Reason == ReasonLost}
+func uncertainTimeOf(e *events.Event) uncertainTime {
+	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Reason == eventlog.ReasonLost}
 }
 
 // raiseLowerBound raises the lower bound to at if that is within the interval.
@@ -115,15 +118,15 @@ func (i *uncertainTime) raiseLowerBound(at time.Time) {
 }
 
 // eventsOfKind iterates over the events of the given kinds.
-func (h *history) eventsOfKind(kinds ...string) func(yield func(*Event) bool) {
+func (h *history) eventsOfKind(kinds ...string) func(yield func(*events.Event) bool) {
 	return h.eventsSince(time.Time{}, kinds...)
 }
 
 // eventsSince iterates over the events of the given kinds, starting at the given time. Callers that run once per outage
 // should stop early, because there may be a thousand outages.
-func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*Event) bool) {
-	return func(yield func(*Event) bool) {
-		i, _ := slices.BinarySearchFunc(h.events, at, func(e *Event, at time.Time) int { return e.At.Compare(at) })
+func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*events.Event) bool) {
+	return func(yield func(*events.Event) bool) {
+		i, _ := slices.BinarySearchFunc(h.events, at, func(e *events.Event, at time.Time) int { return e.At.Compare(at) })
 		for ; i < len(h.events); i++ {
 			if slices.Contains(kinds, h.events[i].Kind) && !yield(h.events[i]) {
 				return

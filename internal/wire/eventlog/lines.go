@@ -1,10 +1,12 @@
-package events
+package eventlog
 
 import (
 	"bytes"
 	"encoding/json"
 	"iter"
 	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
 )
 
 // Lines is a sequence of events in JSON Lines format, as members store and send them. It is one contiguous allocation,
@@ -12,8 +14,8 @@ import (
 type Lines []byte
 
 // Parse decodes the events, skipping corrupt lines.
-func (l Lines) Parse() []Event {
-	all := make([]Event, 0, bytes.Count(l, []byte("\n")))
+func (l Lines) Parse() []events.Event {
+	all := make([]events.Event, 0, bytes.Count(l, []byte("\n")))
 	texts := map[string]string{} // intern the strings, most of which repeat
 	once := func(text *string) {
 		if _, known := texts[*text]; !known {
@@ -22,7 +24,7 @@ func (l Lines) Parse() []Event {
 		*text = texts[*text]
 	}
 	for line := range bytes.Lines(l) {
-		var e Event
+		var e events.Event
 		if json.Unmarshal(line, &e) == nil && e.Kind != "" {
 			once(&e.Member)
 			once(&e.Kind)

@@ -1,10 +1,11 @@
-package events_test
+package incident_test
 
 import (
 	"fmt"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
 )
 
 // This example merges the events of two members into the history of a switchover.
@@ -15,7 +16,7 @@ func Example() {
 		{At: start.Add(time.Hour), Member: "pg1", Kind: events.StoppedWrites, Epoch: 1, Planned: true},
 		{At: start.Add(time.Hour + time.Second), Member: "pg2", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
 	}
-	leaderships, _ := events.Reconstruct(all, start.Add(2*time.Hour))
+	leaderships, _ := incident.Reconstruct(all, start.Add(2*time.Hour))
 	for _, l := range leaderships {
 		fmt.Println(l.Member, "became the primary at", l.From.Format(time.TimeOnly))
 	}

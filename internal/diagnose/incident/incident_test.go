@@ -1,4 +1,4 @@
-package events_test
+package incident_test
 
 import (
 	"testing"
@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // A gap in a leader's log is reported, and the report claims nothing that the missing events could contradict.
@@ -20,7 +22,7 @@ func TestReportWithLogGap(t *testing.T) {
 		{At: at(150), Member: "a", Kind: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "already accepting writes"},
 		{At: at(151), Member: "b", Kind: events.Follows, Other: "a", Epoch: 3, Timeline: 3, Began: at(121)},
 	}
-	leaders, outages := events.Reconstruct(all, at(200))
+	leaders, outages := incident.Reconstruct(all, at(200))
 	require.Len(t, leaders, 3)
 	require.True(t, leaders[0].ApproximateStart, "the start of its term is unknown")
 	require.Len(t, outages, 2)
@@ -30,15 +32,15 @@ func TestReportWithLogGap(t *testing.T) {
 	require.False(t, outages[1].Loss.Certain)
 
 	forgot.Since = at(60)
-	incidents := events.Incidents([]events.Event{forgot, forgot}, at(200))
+	incidents := incident.Find([]events.Event{forgot, forgot}, at(200))
 	require.Len(t, incidents, 1)
-	require.Contains(t, incidents, events.Incident{Kind: events.IncidentEventsMissing, Members: []string{"a"}, From: at(60),
+	require.Contains(t, incidents, incident.Incident{Kind: incident.KindEventsMissing, Members: []string{"a"}, From: at(60),
 		Until: at(150), Text: "the events of a from 2026-05-04 03:03:00 UTC to 2026-05-04 03:04:30 UTC are lost or corrupt, so this report may be incomplete"})
 }
 
 // If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
 func TestLossWithGap(t *testing.T) {
-	_, outages := events.Reconstruct([]events.Event{
+	_, outages := incident.Reconstruct([]events.Event{
 		{At: at(10), Member: "b", Kind: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
 		{At: at(109), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2,
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
@@ -60,10 +62,10 @@ func TestIncidents(t *testing.T) {
 		}
 		return e
 	}
-	incidents := events.Incidents([]events.Event{
-		{Member: "a", Kind: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
-		{Member: "b", Kind: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
-		{Member: "b", Kind: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
+	incidents := incident.Find([]events.Event{
+		{Member: "a", Kind: eventlog.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
+		{Member: "b", Kind: eventlog.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
+		{Member: "b", Kind: eventlog.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
 		newEvent("b", events.DCSUnreachable, 11, 30), newEvent("a", events.DCSUnreachable, 10, 31), newEvent("a", events.DCSUnreachable, 100, 110),
 		newEvent("a", events.Paused, 0, 200), newEvent("b", events.Paused, 0, 201), newEvent("b", events.Paused, 200, 260),
 		newEvent("a", events.Paused, 200, 261), newEvent("a", events.Started, 0, 300), newEvent("a", events.Paused, 0, 400),
@@ -85,7 +87,7 @@ func TestIncidents(t *testing.T) {
 
 // A member that is cut off from the DCS for longer does not extend the outage of the others.
 func TestDCSOutagesOfDifferentLength(t *testing.T) {
-	incidents := events.Incidents([]events.Event{
+	incidents := incident.Find([]events.Event{
 		{Member: "b", Kind: events.DCSUnreachable, Since: at(30), At: at(50)},
 		{Member: "d", Kind: events.DCSUnreachable, Since: at(1), At: at(51)},
 		{Member: "c", Kind: events.DCSUnreachable, Since: at(31), At: at(52)},
@@ -94,9 +96,9 @@ func TestDCSOutagesOfDifferentLength(t *testing.T) {
 	for i := range incidents {
 		incidents[i].Text = ""
 	}
-	require.Equal(t, []events.Incident{
-		{Kind: events.IncidentDCSOutage, Members: []string{"a"}, From: at(32), Until: at(70)},
-		{Kind: events.IncidentDCSOutage, Members: []string{"b", "c"}, From: at(30), Until: at(52)},
-		{Kind: events.IncidentDCSOutage, Members: []string{"d"}, From: at(1), Until: at(51)},
+	require.Equal(t, []incident.Incident{
+		{Kind: incident.KindDCSOutage, Members: []string{"a"}, From: at(32), Until: at(70)},
+		{Kind: incident.KindDCSOutage, Members: []string{"b", "c"}, From: at(30), Until: at(52)},
+		{Kind: incident.KindDCSOutage, Members: []string{"d"}, From: at(1), Until: at(51)},
 	}, incidents)
 }

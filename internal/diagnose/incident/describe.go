@@ -1,4 +1,4 @@
-package events
+package incident
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -41,14 +43,14 @@ func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 
 // describeTermEnd describes why a member stopped accepting writes.
 func (h *history) describeTermEnd(t term) string {
-	if e := t.endEvent; e != nil && e.Reason != ReasonLost {
+	if e := t.endEvent; e != nil && e.Reason != eventlog.ReasonLost {
 		return replaceThisNodeWithName(t.member, e.Detail)
 	}
 	if h.findLogGap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
 		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
 			t.member, formatTimeOfDay(t.until.earliest()))
 	}
-	for e := range h.eventsSince(t.until.lowerBound, Started) {
+	for e := range h.eventsSince(t.until.lowerBound, events.Started) {
 		if e.Member == t.member && e.Last != nil && e.At.After(t.until.lowerBound) {
 			return fmt.Sprintf("the host of %s failed, or all of its processes were killed; its agent restarted at %s",
 				t.member, formatTimeOfDay(e.At))
@@ -58,8 +60,8 @@ func (h *history) describeTermEnd(t term) string {
 }
 
 // nextRoleEvent returns the member's first Follows or BecamePrimary event after term t, or nil if that is unknown.
-func (h *history) nextRoleEvent(t term) *Event {
-	for e := range h.eventsSince(t.until.at, Follows, BecamePrimary) {
+func (h *history) nextRoleEvent(t term) *events.Event {
+	for e := range h.eventsSince(t.until.at, events.Follows, events.BecamePrimary) {
 		if e.Member == t.member && e.At.After(t.until.at) {
 			if h.findLogGap(t.member, t.until.at, e.At) != nil {
 				return nil // An earlier event may be lost in the gap.
@@ -71,16 +73,16 @@ func (h *history) nextRoleEvent(t term) *Event {
 }
 
 // rejoinEvent returns the result of nextRoleEvent if it records a rejoin as a replica, and nil otherwise.
-func (h *history) rejoinEvent(t term) *Event {
-	if e := h.nextRoleEvent(t); e != nil && e.Kind == Follows && e.Divergence != nil {
+func (h *history) rejoinEvent(t term) *events.Event {
+	if e := h.nextRoleEvent(t); e != nil && e.Kind == events.Follows && e.Divergence != nil {
 		return e
 	}
 	return nil
 }
 
 // rejoinEventAfterLogGap returns the member's first Follows event after both the term and a gap in its log, or nil.
-func (h *history) rejoinEventAfterLogGap(t term) *Event {
-	for e := range h.eventsSince(t.until.at, Follows) {
+func (h *history) rejoinEventAfterLogGap(t term) *events.Event {
+	for e := range h.eventsSince(t.until.at, events.Follows) {
 		if e.Member == t.member && h.findLogGap(t.member, t.until.at, e.At) != nil {
 			return e
 		}
@@ -117,7 +119,7 @@ func (h *history) describePreviousLeaderRejoin(last, next term) string {
 
 // bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It
 // returns 0 if there are none or the number is unknown.
-func bytesBeyond(a *Divergence, from wal.Position) int64 {
+func bytesBeyond(a *events.Divergence, from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0
 	}
@@ -140,7 +142,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 
 // withSubscriptionLoss adds the rows of subscriptions to a loss. Synchronous replication does not cover them, so they are
 // safe only if the next leader is known to have had all WAL.
-func withSubscriptionLoss(loss Loss, last PreviousLeader) Loss {
+func withSubscriptionLoss(loss Loss, last events.PreviousLeader) Loss {
 	isNone := loss.Certain && loss.Bytes == 0
 	hadAllWAL := last.Complete || isNone && !last.Lossless
 	if len(last.Subscriptions) == 0 || hadAllWAL {
@@ -158,11 +160,11 @@ func (h *history) assessLoss(last, next term) Loss {
 	if n := h.minUnrecordedLeaders(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatOccurrences(n))}
 	}
-	for e := range h.eventsSince(last.until.earliest().Add(-outageMargin), StandbyCluster, BecamePrimary) {
+	for e := range h.eventsSince(last.until.earliest().Add(-outageMargin), eventlog.StandbyCluster, events.BecamePrimary) {
 		if e.At.After(next.from.at) {
 			break
 		}
-		if e.Kind == StandbyCluster {
+		if e.Kind == eventlog.StandbyCluster {
 			return Loss{Text: "any commits that the remote cluster lacked, because this cluster was its standby cluster in between"}
 		}
 	}

@@ -1,13 +1,9 @@
-// Package events defines the entries of a member's event log. Each member records its own actions and observations, using
-// its own clock. It records nothing while it is down, so no single log is complete.
-//
-// ha.Node.Subscribe delivers a member's new [Event] values, and GET /events returns the earlier ones. `pgregent explain`
-// merges the logs of all members into a report on past outages.
-package events
+package incident
 
 import (
 	"time"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -42,7 +38,7 @@ type Outage struct {
 	Ended time.Time `json:"ended,omitzero"` // zero if ongoing
 	// StandbyWait is the last part of the outage, in which To was the primary but had no synchronous standby for its
 	// commits. It is 0 until that wait has ended.
-	StandbyWait Seconds `json:"standby_wait,omitempty"`
+	StandbyWait events.Seconds `json:"standby_wait,omitempty"`
 	// Released reports that From released the lease, so that To did not wait for it to expire.
 	Released bool `json:"released,omitempty"`
 	// AtMost reports that the duration is an upper bound, for example because Began is only the previous leader's last
@@ -70,10 +66,10 @@ type Outage struct {
 	// Caveat warns that another member may have accepted writes during the outage; see UnrecordedLeaders and Patroni.
 	Caveat string `json:"caveat,omitempty"`
 
-	Loss         Loss       `json:"loss"`
-	Phases       []Phase    `json:"phases,omitempty"`        // where the time was spent, in order
-	PhaseSummary string     `json:"phase_summary,omitempty"` // Phases as a sentence
-	Decisions    []Decision `json:"decisions,omitempty"`     // decisions around the outage, oldest first
+	Loss         Loss           `json:"loss"`
+	Phases       []events.Phase `json:"phases,omitempty"`        // where the time was spent, in order
+	PhaseSummary string         `json:"phase_summary,omitempty"` // Phases as a sentence
+	Decisions    []Decision     `json:"decisions,omitempty"`     // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.
@@ -87,13 +83,6 @@ type Loss struct {
 	Slots []string `json:"slots,omitempty"`
 	// Subscriptions names the subscriptions that may have lost rows which they had confirmed to their publishers.
 	Subscriptions []string `json:"subscriptions,omitempty"`
-}
-
-// Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision
-// (docs/reference/reasons.md).
-type Phase struct {
-	Name string  `json:"name"`
-	Took Seconds `json:"seconds"`
 }
 
 // Decision is a decision from a member's event log.

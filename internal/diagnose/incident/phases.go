@@ -1,7 +1,9 @@
-package events
+package incident
 
 import (
 	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
 )
 
 // Phases in which no member acts.
@@ -14,10 +16,10 @@ const (
 
 // clipPhasesToOutage clips the phases of the next leader's operation to the outage that it ended, so that they add up
 // to the outage's duration.
-func clipPhasesToOutage(o Outage, op Event) (phases []Phase) {
+func clipPhasesToOutage(o Outage, op events.Event) (phases []events.Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {
-		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(at.Sub(o.Began))})
+		phases = append(phases, events.Phase{Name: PhaseNotice, Took: events.Seconds(at.Sub(o.Began))})
 	}
 	for _, p := range op.Phases {
 		from := at
@@ -30,7 +32,7 @@ func clipPhasesToOutage(o Outage, op Event) (phases []Phase) {
 			until = o.Ended
 		}
 		if until.After(from) {
-			phases = append(phases, Phase{Name: p.Name, Took: Seconds(until.Sub(from))})
+			phases = append(phases, events.Phase{Name: p.Name, Took: events.Seconds(until.Sub(from))})
 		}
 	}
 	return phases

@@ -1,9 +1,11 @@
-package health
+package overview
 
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -30,7 +32,7 @@ type Overview struct {
 	Healthy bool   `json:"healthy"`
 	Paused  bool   `json:"paused,omitempty"`
 	// Verdict holds the findings of `pgregent check` that need no probe.
-	Verdict *Verdict `json:"verdict,omitempty"`
+	Verdict *api.Verdict `json:"verdict,omitempty"`
 
 	Commits          string `json:"commits"`           // the current durability guarantee
 	FailoverForecast string `json:"failover_forecast"` // the expected failover time if the leader's host fails, and what limits it
@@ -40,7 +42,7 @@ type Overview struct {
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
-	Sites []SiteOverview `json:"sites,omitempty"`
+	Sites []health.SiteOverview `json:"sites,omitempty"`
 
 	Members []MemberOverview `json:"members"`
 	// Departed describes members that recently left the cluster, if any.
@@ -48,26 +50,17 @@ type Overview struct {
 
 	// Leaderships and Outages are sorted newest first. MissingEvents lists the members whose events are unavailable, which may
 	// leave both incomplete.
-	Leaderships   []events.Leadership `json:"leaderships"`
-	Outages       []events.Outage     `json:"outages"`
-	MissingEvents []string            `json:"missing_events,omitempty"`
+	Leaderships   []incident.Leadership `json:"leaderships"`
+	Outages       []incident.Outage     `json:"outages"`
+	MissingEvents []string              `json:"missing_events,omitempty"`
 	// Incidents lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
-	Incidents []events.Incident `json:"incidents,omitempty"`
+	Incidents []incident.Incident `json:"incidents,omitempty"`
 }
 
 // SetVerdict adds a verdict to the overview, which is healthy only if the verdict agrees.
-func (o *Overview) SetVerdict(v Verdict) {
+func (o *Overview) SetVerdict(v api.Verdict) {
 	o.Verdict = &v
-	o.Healthy = o.Healthy && v.Severity == SeverityOK
-}
-
-// SiteOverview describes what would happen if all members of a site failed now.
-type SiteOverview struct {
-	Name           string `json:"name"`
-	IfLost         string `json:"if_lost"`
-	CommitsSurvive bool   `json:"commits_survive"`  // every acknowledged commit exists outside the site
-	Writes         bool   `json:"writes"`           // writes would continue without an operator
-	Advice         string `json:"advice,omitempty"` // what to change beforehand; empty if nothing has to
+	o.Healthy = o.Healthy && v.Severity == health.SeverityOK
 }
 
 // MemberOverview is one member of an Overview.
@@ -86,7 +79,7 @@ type MemberOverview struct {
 	// ReplicationState is the state of a reachable standby, such as "streaming". It is empty if the member reports none.
 	ReplicationState string `json:"replication_state,omitempty"`
 	// Warmth describes a standby's shared buffers. It is nil if it is unknown.
-	Warmth *Warmth `json:"warmth,omitempty"`
+	Warmth *api.Warmth `json:"warmth,omitempty"`
 	// Upstream is the member that reports streaming WAL to this one. It is empty if no reachable member does.
 	Upstream string `json:"upstream,omitempty"`
 	// LeaseLeft is the number of seconds for which the leader may keep running without a renewal. It is 0 for other
@@ -113,10 +106,4 @@ type MemberOverview struct {
 	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
 	// Use problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
-}
-
-// Warmth is a standby's latest measurement of how much of the primary's hot set it has in its shared buffers.
-type Warmth struct {
-	postgres.Warmth
-	MeasuredAt time.Time `json:"measured_at"`
 }

@@ -1,9 +1,12 @@
-package events
+package incident
 
 import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // outageBetween describes the interval between two terms. The argument next is nil if no member has taken over yet.
@@ -58,7 +61,7 @@ func (h *history) outageBetween(last term, next *term) Outage {
 	if o.Cause != "" {
 		o.Cause += h.describePausesAndDCSOutages(o, o.Ended)
 	}
-	for e := range h.eventsSince(o.Ended, Operation) {
+	for e := range h.eventsSince(o.Ended, eventlog.Operation) {
 		if e.Member == next.member {
 			if !e.At.Add(time.Duration(-e.Took)).After(o.Ended) {
 				o.Phases = clipPhasesToOutage(o, *e)
@@ -75,16 +78,16 @@ func (h *history) outageBetween(last term, next *term) Outage {
 // extendBySyncStandbyWait extends an outage by the time for which the next leader's commits waited for a synchronous
 // standby.
 func (h *history) extendBySyncStandbyWait(o *Outage, next term) {
-	for e := range h.eventsSince(o.Ended, CommitsResumed, BecamePrimary, StoppedWrites) {
+	for e := range h.eventsSince(o.Ended, eventlog.CommitsResumed, events.BecamePrimary, events.StoppedWrites) {
 		if e.Member != next.member || e == next.startEvent {
 			continue
 		}
 		withinTerm := next.until.at.IsZero() || e.At.Before(next.until.earliest())
-		if e.Kind == CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
-			o.StandbyWait, o.Ended = Seconds(e.At.Sub(o.Ended)), e.At
+		if e.Kind == eventlog.CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
+			o.StandbyWait, o.Ended = events.Seconds(e.At.Sub(o.Ended)), e.At
 			o.AtMost = o.AtMost || !uncertainTimeOf(e).isPrecise()
 			if len(o.Phases) > 0 {
-				o.Phases = append(o.Phases, Phase{Name: PhaseStandby, Took: o.StandbyWait})
+				o.Phases = append(o.Phases, events.Phase{Name: PhaseStandby, Took: o.StandbyWait})
 			}
 		}
 		return
@@ -112,7 +115,7 @@ func (h *history) classifyOutage(last, next term) string {
 		return KindRestart
 	case e != nil && e.At.After(next.from.at) && previous.Member != "" && !previous.Released:
 		return KindFailover // It had already been replaced when it stopped, so its plan had no effect.
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.isPrecise() || previous.Complete && !previous.Crashed):
+	case e != nil && e.Reason != eventlog.ReasonLost && e.Planned && (last.until.isPrecise() || previous.Complete && !previous.Crashed):
 		return KindSwitchover
 	case e == nil && previous.Complete && !previous.Crashed:
 		return KindSwitchover // The previous leader shut down cleanly and published the end of its WAL.
@@ -121,11 +124,11 @@ func (h *history) classifyOutage(last, next term) string {
 }
 
 // predecessorAsRecordedByNext returns what the next leader recorded about the last one, or the zero value.
-func predecessorAsRecordedByNext(last, next term) PreviousLeader {
+func predecessorAsRecordedByNext(last, next term) events.PreviousLeader {
 	if e := next.startEvent; e != nil && e.Last != nil && last.matches(*e.Last) {
 		return *e.Last
 	}
-	return PreviousLeader{}
+	return events.PreviousLeader{}
 }
 
 // minUnrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
@@ -180,7 +183,7 @@ func (h *history) mayHaveResumedWrites(last, next term) bool {
 	if next.member == last.member {
 		starts = -1 // do not count the start that began the next term
 	}
-	for e := range h.eventsSince(last.until.at, Decided) {
+	for e := range h.eventsSince(last.until.at, eventlog.Decided) {
 		if e.At.After(next.from.at) {
 			break
 		}
@@ -195,7 +198,7 @@ func (h *history) mayHaveResumedWrites(last, next term) bool {
 		return true
 	}
 	for _, e := range h.previousLeaderEvents {
-		if e.Kind == Started && e.Member == last.member && e.At.After(last.until.at) {
+		if e.Kind == events.Started && e.Member == last.member && e.At.After(last.until.at) {
 			return e.Last.LastSeen.Before(next.from.at)
 		}
 	}
@@ -207,7 +210,7 @@ const outageMargin = 2 * time.Second
 
 // decisionsAround returns the decisions of all members around an outage.
 func (h *history) decisionsAround(from, to time.Time) (decisions []Decision) {
-	for e := range h.eventsSince(from.Add(-outageMargin), Decided) {
+	for e := range h.eventsSince(from.Add(-outageMargin), eventlog.Decided) {
 		if e.At.After(to.Add(outageMargin)) {
 			break
 		}

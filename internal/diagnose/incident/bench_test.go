@@ -1,4 +1,4 @@
-package events_test
+package incident_test
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -22,13 +24,13 @@ func eventsFor(leaders int) (all []events.Event) {
 		emit(events.Event{Member: last, Kind: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
 			-time.Second)
 		for k := range 8 {
-			emit(events.Event{Member: names[k%3], Kind: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
+			emit(events.Event{Member: names[k%3], Kind: eventlog.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
 				time.Duration(k-8)*time.Millisecond)
 		}
 		emit(events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
-		emit(events.Event{Member: next, Kind: events.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
+		emit(events.Event{Member: next, Kind: eventlog.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
 				emit(events.Event{Member: name, Kind: events.Follows, Other: next, Epoch: epoch, Timeline: on,
@@ -43,7 +45,7 @@ func eventsFor(leaders int) (all []events.Event) {
 func BenchmarkAccount(b *testing.B) {
 	all := eventsFor(1000)
 	for b.Loop() {
-		if _, outages := events.Reconstruct(all, at(1e7)); len(outages) < 999 {
+		if _, outages := incident.Reconstruct(all, at(1e7)); len(outages) < 999 {
 			b.Fatal(len(outages))
 		}
 	}

@@ -1,18 +1,21 @@
-package events
+package incident
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
 // Kinds of incidents.
 const (
-	IncidentEventsMissing = "events-missing" // a member's events are missing; only other members' events cover that time
-	IncidentDCSOutage     = "dcs-outage"     // members could not reach the DCS
-	IncidentPaused        = "paused"         // the cluster was paused
-	IncidentMemberAbsent  = "absent"         // a member was absent
+	KindEventsMissing = "events-missing" // a member's events are missing; only other members' events cover that time
+	KindDCSOutage     = "dcs-outage"     // members could not reach the DCS
+	KindPaused        = "paused"         // the cluster was paused
+	KindMemberAbsent  = "absent"         // a member was absent
 )
 
 // Incident describes a notable interval that is not itself an outage.
@@ -24,11 +27,11 @@ type Incident struct {
 	Text    string    `json:"text"`              // the incident as a sentence
 }
 
-// Incidents returns the incidents derived from the events of all members, newest first.
-func Incidents(all []Event, now time.Time) (incidents []Incident) {
-	var relevant []Event
+// Find returns the incidents derived from the events of all members, newest first.
+func Find(all []events.Event, now time.Time) (incidents []Incident) {
+	var relevant []events.Event
 	for _, e := range all {
-		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.Kind) {
+		if slices.Contains([]string{events.LogGap, events.DCSUnreachable, events.Paused, events.Started, eventlog.MemberAbsent}, e.Kind) {
 			relevant = append(relevant, e)
 		}
 	}
@@ -38,7 +41,7 @@ func Incidents(all []Event, now time.Time) (incidents []Incident) {
 		if !e.Since.IsZero() {
 			when = formatInterval(e.Since, e.At)
 		}
-		incidents = append(incidents, Incident{Kind: IncidentEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
+		incidents = append(incidents, Incident{Kind: KindEventsMissing, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
 	for _, a := range h.findMemberAbsences() {
@@ -86,7 +89,7 @@ func (r Incident) overlap(from, until time.Time) time.Duration {
 
 // findLogGap returns an event that marks a gap in member's log between from and to, or nil. An empty member matches all
 // members.
-func (h *history) findLogGap(member string, from, to time.Time) *Event {
+func (h *history) findLogGap(member string, from, to time.Time) *events.Event {
 	for _, e := range h.logGaps {
 		if (e.Member == member || member == "") && e.At.After(from) && e.Since.Before(to) {
 			return e
@@ -102,7 +105,7 @@ const dcsOutageTolerance = 5 * time.Second
 // start and end are merged. Otherwise a member that was cut off for longer would extend the outage of all others.
 func (h *history) findDCSOutages() (all []Incident) {
 	recent := 0 // The incidents before this index ended too early to match any further event.
-	for e := range h.eventsOfKind(DCSUnreachable) {
+	for e := range h.eventsOfKind(events.DCSUnreachable) {
 		for recent < len(all) && e.At.Sub(all[recent].Until) > dcsOutageTolerance {
 			recent++
 		}
@@ -111,7 +114,7 @@ func (h *history) findDCSOutages() (all []Incident) {
 			return r.Until.After(e.Since) && difference <= dcsOutageTolerance
 		})
 		if i < 0 {
-			all = append(all, Incident{Kind: IncidentDCSOutage, Members: []string{e.Member}, From: e.Since, Until: e.At})
+			all = append(all, Incident{Kind: KindDCSOutage, Members: []string{e.Member}, From: e.Since, Until: e.At})
 			continue
 		}
 		r := &all[recent+i]
@@ -128,14 +131,14 @@ func (h *history) findDCSOutages() (all []Incident) {
 
 // findMemberAbsences returns the intervals in which a member was absent. Overlapping reports about one member are merged.
 func (h *history) findMemberAbsences() (all []Incident) {
-	for e := range h.eventsOfKind(MemberAbsent) {
+	for e := range h.eventsOfKind(eventlog.MemberAbsent) {
 		i := len(all) - 1
 		for i >= 0 && all[i].Members[0] != e.Other {
 			i--
 		}
 		switch {
 		case i < 0 || !all[i].Until.After(e.Since):
-			all = append(all, Incident{Kind: IncidentMemberAbsent, Members: []string{e.Other}, From: e.Since, Until: e.At})
+			all = append(all, Incident{Kind: KindMemberAbsent, Members: []string{e.Other}, From: e.Since, Until: e.At})
 		case e.Since.Before(all[i].From):
 			all[i].From = e.Since
 		}
@@ -147,11 +150,11 @@ func (h *history) findMemberAbsences() (all []Incident) {
 // pause, and records the start again after its agent restarts.
 func (h *history) findPauses() (all []Incident) {
 	open := map[string]bool{} // members that recorded the start of the latest pause but not its end
-	for e := range h.eventsOfKind(Paused, Started) {
+	for e := range h.eventsOfKind(events.Paused, events.Started) {
 		i := len(all) - 1
 		on := i >= 0 && all[i].Until.IsZero()
 		switch {
-		case e.Kind == Started:
+		case e.Kind == events.Started:
 			if delete(open, e.Member); on && len(open) == 0 {
 				// The pause is reopened below if the member records it again.
 				all[i].Until = e.At
@@ -164,7 +167,7 @@ func (h *history) findPauses() (all []Incident) {
 			all[i].Until, open[e.Member] = time.Time{}, true
 		default:
 			if open[e.Member] = true; !on {
-				all = append(all, Incident{Kind: IncidentPaused, From: e.At})
+				all = append(all, Incident{Kind: KindPaused, From: e.At})
 			}
 		}
 	}
@@ -195,24 +198,24 @@ func (r Incident) timeRange() string {
 
 // splitDetectionPhase splits the first phase of an outage, the time before the next leader acted, into pauses, DCS outages
 // and the rest.
-func (h *history) splitDetectionPhase(o Outage) []Phase {
+func (h *history) splitDetectionPhase(o Outage) []events.Phase {
 	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
 		return o.Phases
 	}
 	rest := time.Duration(o.Phases[0].Took)
 	until := o.Began.Add(rest)
-	var phases []Phase
+	var phases []events.Phase
 	wait := func(name string, all []Incident, counts func(Incident) bool) {
 		for _, r := range all {
 			if took := min(r.overlap(o.Began, until), rest); took > 0 && counts(r) {
-				phases, rest = append(phases, Phase{Name: name, Took: Seconds(took)}), rest-took
+				phases, rest = append(phases, events.Phase{Name: name, Took: events.Seconds(took)}), rest-took
 			}
 		}
 	}
 	wait(PhasePaused, h.pauseIncidents, func(Incident) bool { return true })
 	wait(PhaseStore, h.dcsIncidents, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
 	if rest > 0 {
-		phases = append(phases, Phase{Name: PhaseNotice, Took: Seconds(rest)})
+		phases = append(phases, events.Phase{Name: PhaseNotice, Took: events.Seconds(rest)})
 	}
 	return append(phases, o.Phases[1:]...)
 }
