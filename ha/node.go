@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/diagnose/check"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/backups"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -48,8 +49,8 @@ func New(c Config) (*Node, error) {
 		return check.EvaluateObservation(ctx, diagnostics, o)
 	}
 	var inPlace *backups.InPlace
-	if c.Postgres != nil && c.Postgres.Capabilities().Replace != nil {
-		inPlace = &backups.InPlace{Replacer: c.Postgres.Capabilities().Replace}
+	if c.Postgres != nil && feature.Of(c.Postgres.Capabilities()).Replace != nil {
+		inPlace = &backups.InPlace{Replacer: feature.Of(c.Postgres.Capabilities()).Replace}
 		config.Restorer = inPlace
 	}
 	a, err := agent.New(config)

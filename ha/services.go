@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/backups"
 	"github.com/pgregent/pgregent/internal/service/listener"
@@ -59,11 +60,14 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 	s.rest.Protected = s.protected
 	s.runners = append(s.runners, s.protected.Run)
 
+	features := feature.Of(c.Postgres.Capabilities())
+	s.rest.Inspector = features.Inspect
+	s.rest.Verifier = features.Verify
 	s.backups = backups.NewManager(backups.Config{
 		Member:   a,
 		Settings: s.protected,
 		Tool:     c.Backups,
-		Copier:   c.Postgres.Capabilities().Copies,
+		Copier:   features.Copies,
 		Users:    c.DatabaseUsers,
 		TempDir:  a.StateDir(),
 		Post:     peers.Post,
@@ -78,7 +82,7 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 	s.rest.Backups = s.backups
 	s.runners = append(s.runners, s.backups.Run)
 
-	if copier := c.Postgres.Capabilities().Copies; copier != nil {
+	if copier := features.Copies; copier != nil {
 		copies := restores.New(restores.Config{
 			Member:  c.Name,
 			Dir:     filepath.Join(a.StateDir(), "restores"),
@@ -91,7 +95,7 @@ func newServices(c Config, a *agent.Node, peers *peerClient) *services {
 	}
 
 	var rules *listener.LocalRules
-	if access := c.Postgres.Capabilities().Access; access != nil {
+	if access := features.Access; access != nil {
 		rules = listener.NewLocalRules(access)
 		s.rest.HBA = rules
 	}
@@ -117,7 +121,7 @@ func certifier(c Config, a *agent.Node) func(context.Context, []string) error {
 
 // checkHBA returns an error if the controller finds that the lines would lock out the cluster's own accounts.
 func checkHBA(controller postgres.Controller, a *agent.Node, lines []string) error {
-	checker := controller.Capabilities().Access
+	checker := feature.Of(controller.Capabilities()).Access
 	if checker == nil {
 		return nil
 	}

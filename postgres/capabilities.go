@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -48,32 +47,16 @@ type Capabilities struct {
 	// TransferWAL is not needed by any setting. Without it, a primary that crashes in asynchronous mode recovers in
 	// place unless a standby has received all of its WAL.
 	TransferWAL WALTransferer
-	// Profile is not needed by any setting. Without it, a standby does not notice that its settings, libraries or
-	// locales differ from the leader's in ways that would affect clients after a promotion.
-	Profile Profiler
-	// Probe is not needed by any setting. Without it, a check does not test commits, logins and replication connections.
-	Probe Prober
-	// ProbeSessions is not needed by any setting. Without it, the node does not notice a server that keeps its sessions
-	// but starts no new ones, and no leader hands over to it for that reason.
-	ProbeSessions SessionProber
 	// WatchExits is not needed by any setting. Without it, the node polls the server between HA cycles even while
 	// nothing changes.
 	WatchExits ExitWatcher
-	// Prewarm is used by the setting prewarm, which has no effect without it. A new primary then starts with the
-	// shared buffers that it had as a standby.
-	Prewarm Prewarmer
 	// StandbySignal is not needed by any setting. Without it, the primary's data directory keeps standby.signal while the
 	// cluster is paused, and an operator has to remove it before pg_upgrade.
 	StandbySignal StandbySignaler
-	// Upgrade is not needed by any setting. Without it, the node refuses major upgrades.
-	Upgrade Upgrader
-	// Access is not needed by any setting. Without it, a change of the protected pg_hba is checked only for its syntax,
-	// and the members' listeners forward only the clients of their exempt networks to this server.
-	Access AccessChecker
-	// Replace is not needed by any setting. Without it, the node does not take part in a restore in place.
-	Replace backup.Replacer
-	// Copies is not needed by any setting. Without it, the node can neither take backups nor restore them.
-	Copies backup.Copier
+
+	// Features is opaque. It carries what only package postgres/local provides, such as major upgrades and restores. A
+	// wrapper passes it on unchanged, and any other controller leaves it nil.
+	Features any
 }
 
 // AllCapabilities returns the Capabilities of a controller that supports every setting. Such a controller implements its
@@ -242,15 +225,4 @@ type ExitWatcher interface {
 	// and the Walsenders. It returns an error immediately if it cannot watch all of them, which includes the case that
 	// one is already gone. It is safe for concurrent use.
 	AwaitExit(ctx context.Context, seen Status) error
-}
-
-// AccessChecker gives access to the rules for client authentication.
-type AccessChecker interface {
-	// CheckHBA returns an error if the lines of pg_hba.conf would lock out the accounts that the controllers use. memberHosts
-	// are the published hosts of all members. CheckHBA does not block, and may overlap any other method.
-	CheckHBA(lines, memberHosts []string) error
-	// ReadHBA returns the text of every version of pg_hba.conf that may apply to a connection made in the last 5 s, or after
-	// the next reload. Under Settings.RejectClients, that includes the unrestricted version. It returns an error if the server
-	// may be using a version that is unknown. It may block on the disk, and may overlap any other method.
-	ReadHBA(ctx context.Context) ([]string, error)
 }

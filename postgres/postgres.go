@@ -12,7 +12,6 @@ package postgres
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -116,10 +115,6 @@ type Status struct {
 	// of the pg_wal link on a file system that is not mounted. It is empty if there are none. Command, Promote and
 	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
 	Incomplete string
-	// Upgrade is the state of a major upgrade. It is valid whatever Data is.
-	Upgrade UpgradeState
-	// Replacement is the state of a restore in place. It is valid whatever Data is.
-	Replacement backup.Replacement
 
 	// InstalledVersion is the server_version_num of the binaries that the next start would run, or 0 if it is unknown.
 	// It is higher than Version after a minor upgrade of the packages.
@@ -141,8 +136,8 @@ type Status struct {
 
 	// Problems lists the conditions that need an operator's attention but do not stop the server.
 	Problems []problem.Problem
-	// Indicators is the latest sample, or nil if there is none. It remains while the server does not respond.
-	Indicators *Indicators
+	// Features is opaque. It carries the state of Capabilities.Features.
+	Features any
 
 	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.
 	CertificateExpiry map[string]time.Time

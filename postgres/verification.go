@@ -2,18 +2,6 @@ package postgres
 
 import "github.com/pgregent/pgregent/postgres/wal"
 
-// VerifyOptions configures a verification of a running server's relation files.
-type VerifyOptions struct {
-	// Peers lists the servers whose pages are evidence of what this server must have. It is the primary for a standby,
-	// and the standbys for the primary.
-	Peers []Source
-	// MaxRate limits the bytes per second that are read from this server, and from each peer. 0 means no limit.
-	MaxRate int64
-	// CheckpointOnly requests a checkpoint or restartpoint instead of a verification. Do that on the primary and then on
-	// the standbys, so that the next verification covers all changes until now.
-	CheckpointOnly bool
-}
-
 // Verification is the result of verifying a server's relation files. It says nothing about those of its peers.
 type Verification struct {
 	// Bytes is the amount of local data that was read.

@@ -24,14 +24,12 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/security/join"
-	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // apiServer serves the node's REST API.
 type apiServer struct {
 	server        *http.Server
 	api           rest.Handler
-	postgres      *local.Server
 	log           *slog.Logger
 	tlsConfig     atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
 	appliedConfig config.RestAPI
@@ -39,9 +37,9 @@ type apiServer struct {
 
 // serveAPI listens on restapi.listen and serves in the background until stop is called. If joins is not nil, it
 // handles the paths under join.PathPrefix, which have their own authentication.
-func serveAPI(c *config.Config, node *ha.Node, server *local.Server, joins http.Handler, log *slog.Logger) (*apiServer, error) {
+func serveAPI(c *config.Config, node *ha.Node, joins http.Handler, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
-	a := &apiServer{api: node.Handler(rest.Options{}), postgres: server, log: log, appliedConfig: r}
+	a := &apiServer{api: node.Handler(rest.Options{}), log: log, appliedConfig: r}
 	apply, err := a.prepareReload(r)
 	if err != nil {
 		return nil, err
@@ -115,8 +113,6 @@ func (a *apiServer) prepareReload(r config.RestAPI) (apply func(context.Context)
 		}
 	}
 	o.Log = a.log
-	o.Verify = a.postgres.Verify
-	o.Inspect = a.postgres.Inspect
 	if o.Audit, err = openAuditLog(r.AuditLog); err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ func TestReloadOfTheAPI(t *testing.T) {
 	node, err := ha.New(ha.Config{Name: "a", Scope: "demo", StateDir: t.TempDir(), ConnURL: "postgres://a:5432/postgres",
 		Postgres: fakepg.NewFake(), Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo")})
 	require.NoError(t, err)
-	a, err := serveAPI(c, node, nil, nil, slog.New(slog.DiscardHandler))
+	a, err := serveAPI(c, node, nil, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer a.stop()
 	post := func(user string) int {

@@ -37,6 +37,10 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/postgres/local/prewarm"
+	"github.com/pgregent/pgregent/postgres/local/probe"
+	"github.com/pgregent/pgregent/postgres/local/restore"
+	"github.com/pgregent/pgregent/postgres/local/upgrade"
 )
 
 func (o Options) runCommand() *cobra.Command {
@@ -190,7 +194,7 @@ func (d *daemon) run(ctx context.Context) error {
 	if err := d.store.awaitConfigurationError(); err != nil {
 		return err
 	}
-	d.postgres, err = local.Open(c.PostgreSQL)
+	d.postgres, err = local.Open(c.PostgreSQL, restore.Feature(), upgrade.Feature(), prewarm.Feature(), probe.Feature())
 	if err != nil {
 		return fmt.Errorf("postgresql: %w", err)
 	}

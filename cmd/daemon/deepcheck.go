@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 )
 
 const (
@@ -19,6 +20,7 @@ const (
 func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
 	tick := time.NewTicker(deepCheckPollInterval)
 	defer tick.Stop()
+	verifier := feature.Of(d.postgres.Capabilities()).Verify
 	var attemptedAt time.Time
 	for {
 		select {
@@ -29,7 +31,7 @@ func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
 		report := nodeaccess.Agent(node).Report()
 		interval := report.Cluster.Config.DeepCheckInterval
 		enabled := interval > 0 && !report.Paused
-		due := time.Since(d.postgres.VerifiedAt()) >= interval && time.Since(attemptedAt) >= min(interval, deepCheckBackoff)
+		due := time.Since(verifier.VerifiedAt()) >= interval && time.Since(attemptedAt) >= min(interval, deepCheckBackoff)
 		if !enabled || !due {
 			continue
 		}
@@ -37,7 +39,7 @@ func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
 		if err != nil || !report.Server.Responding {
 			continue
 		}
-		if result := d.postgres.Verify(ctx, options); result.Incomplete != "" && ctx.Err() == nil {
+		if result := verifier.Verify(ctx, options); result.Incomplete != "" && ctx.Err() == nil {
 			d.log.Warn("scheduled data verification is incomplete", "cause", result.Incomplete)
 		}
 		attemptedAt = time.Now()

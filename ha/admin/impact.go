@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -53,12 +54,12 @@ func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[strin
 }
 
 // inspectServer returns the facts that a member collects from its server on request.
-func (c *Client) inspectServer(ctx context.Context, m cluster.Member) (postgres.Inspection, error) {
+func (c *Client) inspectServer(ctx context.Context, m cluster.Member) (feature.Inspection, error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectionTimeout)
 	defer cancel()
 	d, err := c.rest.Diagnostics(ctx, m.APIURL)
 	if d.Inspection == nil {
-		return postgres.Inspection{}, cmp.Or(err, errors.New(cmp.Or(d.InspectionError, "its agent cannot inspect PostgreSQL")))
+		return feature.Inspection{}, cmp.Or(err, errors.New(cmp.Or(d.InspectionError, "its agent cannot inspect PostgreSQL")))
 	}
 	return *d.Inspection, nil
 }
@@ -77,7 +78,7 @@ func (c *Client) fetchImpactWarnings(ctx context.Context, s ops.State, m cluster
 		describeTransactions(m.Name, d.Transactions))
 }
 
-func describeLostSlots(c cluster.Cluster, member string, slots []postgres.DependentSlot, how interruptionKind) (texts []string) {
+func describeLostSlots(c cluster.Cluster, member string, slots []feature.DependentSlot, how interruptionKind) (texts []string) {
 	onLeader := member == c.Leader.Name
 	for _, slot := range slots {
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
@@ -94,7 +95,7 @@ func describeLostSlots(c cluster.Cluster, member string, slots []postgres.Depend
 }
 
 // standbyKeepsUndeclaredSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.
-func standbyKeepsUndeclaredSlot(c cluster.Cluster, d postgres.DependentSlot) bool {
+func standbyKeepsUndeclaredSlot(c cluster.Cluster, d feature.DependentSlot) bool {
 	slot := postgres.Slot{Name: d.Name, Type: "physical", Database: d.Database, Plugin: d.Plugin}
 	if d.Plugin != "" {
 		slot.Type = "logical"
@@ -103,7 +104,7 @@ func standbyKeepsUndeclaredSlot(c cluster.Cluster, d postgres.DependentSlot) boo
 	return !d.Active || slices.ContainsFunc(c.Config.IgnoreSlots, ignores)
 }
 
-func describeReplicationClients(c cluster.Cluster, member string, receivers []postgres.Session, how interruptionKind) (texts []string) {
+func describeReplicationClients(c cluster.Cluster, member string, receivers []feature.Session, how interruptionKind) (texts []string) {
 	consequence := map[interruptionKind]string{
 		restarted: "will be disconnected until the restart has ended",
 		demoted:   "will be disconnected, and finds the new leader only if its connection string leads there",
@@ -122,7 +123,7 @@ func describeReplicationClients(c cluster.Cluster, member string, receivers []po
 	return texts
 }
 
-func describeTransactions(member string, transactions []postgres.Session) (texts []string) {
+func describeTransactions(member string, transactions []feature.Session) (texts []string) {
 	for i, t := range transactions {
 		if i == maxListedTransactions {
 			return append(texts, fmt.Sprintf("further long transactions on %s will be rolled back: %d", member, len(transactions)-i))
@@ -133,7 +134,7 @@ func describeTransactions(member string, transactions []postgres.Session) (texts
 	return texts
 }
 
-func describeSession(s postgres.Session) string {
+func describeSession(s feature.Session) string {
 	return fmt.Sprintf("PID %d, user %q, application %q, client %s", s.PID, s.User, s.ApplicationName, cmp.Or(s.ClientAddr, "local"))
 }
 

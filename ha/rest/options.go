@@ -1,13 +1,10 @@
 package rest
 
 import (
-	"context"
 	"crypto/tls"
 	"io"
 	"log/slog"
 	"net/http"
-
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // Options configures the REST API. The zero value has no access control, like Patroni by default.
@@ -38,11 +35,6 @@ type Options struct {
 	Audit io.Writer
 	// Token is the Server header. It defaults to pgregent and its version.
 	Token string
-	// Verify, if not nil, serves POST /verify for `pgregent check --deep`. Set it to the Verify method of a local.Server.
-	Verify func(context.Context, postgres.VerifyOptions) postgres.Verification
-	// Inspect, if not nil, adds facts from PostgreSQL to GET /diagnostics. It is called only for such a request, at most
-	// once per second. Set it to the Inspect method of a local.Server.
-	Inspect func(context.Context) (postgres.Inspection, error)
 }
 
 // Credential is a user of the REST API.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -25,8 +26,10 @@ type allCapabilities struct{ *fakepg.Fake }
 func (c allCapabilities) Capabilities() postgres.Capabilities {
 	caps := c.Fake.Capabilities()
 	caps.TransferWAL = c
-	caps.Profile = c
-	caps.ProbeSessions = c
+	features := feature.Of(caps)
+	features.Profile = c
+	features.ProbeSessions = c
+	caps.Features = features
 	caps.WatchExits = c
 	caps.StandbySignal = c
 	return caps
@@ -34,12 +37,12 @@ func (c allCapabilities) Capabilities() postgres.Capabilities {
 
 func (allCapabilities) SetStandbySignal(context.Context, bool) error { return nil }
 
-func (allCapabilities) Profile(context.Context) (postgres.Profile, error) {
-	return postgres.Profile{}, nil
+func (allCapabilities) Profile(context.Context) (feature.Profile, error) {
+	return feature.Profile{}, nil
 }
 
-func (allCapabilities) ProbeSession(context.Context) postgres.SessionResult {
-	return postgres.SessionResult{}
+func (allCapabilities) ProbeSession(context.Context) feature.SessionResult {
+	return feature.SessionResult{}
 }
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }

@@ -10,15 +10,15 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
-// A standby regularly compares its profile (postgres.Profile) with the leader's, to find out whether it would serve
+// A standby regularly compares its profile (feature.Profile) with the leader's, to find out whether it would serve
 // clients worse. It does so ahead of time, because the leader is gone when an election needs the result.
 
 const (
@@ -66,7 +66,7 @@ func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
 
 // Comparison compares this member with the leader now. The result is zero if the controller provides no profile.
 func (n *Node) Comparison(ctx context.Context) (result api.Comparison) {
-	if n.deps.Postgres.Capabilities().Profile == nil {
+	if feature.Of(n.deps.Postgres.Capabilities()).Profile == nil {
 		return result
 	}
 	n.host.Do(func() {
@@ -118,7 +118,7 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	leader, isPresent := n.store.Member(c.leader.Name)
 	switch theirs, err := n.requestComparison(ctx, leader); {
 	case isPresent && errors.Is(err, errors.ErrUnsupported):
-		c.leader.Profile = postgres.Profile{}
+		c.leader.Profile = feature.Profile{}
 		result.Error = "the leader provides no profile"
 	case err != nil:
 		result.Error = "the leader's profile is unavailable: " + err.Error()
@@ -132,9 +132,9 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 	return result
 }
 
-func (n *Node) queryLocalProfile(ctx context.Context) (postgres.Profile, error) {
+func (n *Node) queryLocalProfile(ctx context.Context) (feature.Profile, error) {
 	if !n.server.Responding || n.tasks.Current != nil { // A new session could delay a shutdown.
-		return postgres.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
+		return feature.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
 	}
 	ctx, cancel := n.host.WithTimeout(ctx, profileTimeout)
 	defer cancel()

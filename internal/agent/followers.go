@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // replicationProbeClient is a peers.Client that can make a member test its replication connections.
@@ -17,7 +17,7 @@ type replicationProbeClient interface {
 // ProbeReplication is like Probe, but tests only the replication connections to other members. Calls may overlap.
 func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
 	r := n.Report()
-	options := postgres.ProbeOptions{Peers: replicationSources(r, otherMembers(r))}
+	options := feature.ProbeOptions{Peers: replicationSources(r, otherMembers(r))}
 	return api.Probes{Member: r.Name, Results: n.probePostgres(ctx, r, options)}
 }
 
@@ -25,7 +25,7 @@ func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
 // api.CheckMembersCanFollow.
 func (n *Node) checkMembersCanStreamFrom(ctx context.Context, candidate string) error {
 	client, hasClient := n.cfg.Peers.(replicationProbeClient)
-	canProbe := hasClient && n.deps.Postgres.Capabilities().Probe != nil
+	canProbe := hasClient && feature.Of(n.deps.Postgres.Capabilities()).Probe != nil
 	if !canProbe || n.store.Failover.AllowDegraded {
 		return nil
 	}

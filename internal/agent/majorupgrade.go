@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -135,7 +136,7 @@ func (n *Node) manuallyUpgradedMajor() int {
 	if n.server.Data != postgres.DataReady || n.server.Control.SystemID == n.store.Initialize.SystemID {
 		return 0
 	}
-	if phase := n.server.Upgrade.Phase; phase == postgres.UpgradeLinking || phase == postgres.UpgradeLinked {
+	if phase := n.server.Upgrade().Phase; phase == feature.UpgradeLinking || phase == feature.UpgradeLinked {
 		return 0 // pgregent itself is running this upgrade, and may still have to fail over on the old version.
 	}
 	return n.server.Control.CatalogMajor

@@ -28,6 +28,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/upgrade"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/recording"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -246,10 +247,10 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	n.host.Go(func() { n.server.Run(runCtx) })
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
-	if n.deps.Postgres.Capabilities().Profile != nil {
+	if feature.Of(n.deps.Postgres.Capabilities()).Profile != nil {
 		n.host.Go(func() { n.compareWithLeaderPeriodically(runCtx) })
 	}
-	if n.deps.Postgres.Capabilities().ProbeSessions != nil {
+	if feature.Of(n.deps.Postgres.Capabilities()).ProbeSessions != nil {
 		n.host.Go(func() { n.probeSessionsPeriodically(runCtx) })
 	}
 	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -18,10 +18,10 @@ const (
 
 // criticalProbes lists the probes whose failure can be a critical finding. Other failures are not remembered: an operator
 // may accept a warning for good, and the probes would then be repeated forever.
-var criticalProbes = []postgres.ProbeKind{postgres.ProbeCommit, postgres.ProbeLogin, postgres.ProbeWritable, api.ProbeState, api.ProbeRoute}
+var criticalProbes = []feature.ProbeKind{feature.ProbeCommit, feature.ProbeLogin, feature.ProbeWritable, api.ProbeState, api.ProbeRoute}
 
 // probeFunc runs a member's probes outside the host. A repeated run omits the commit and the connections to other members.
-type probeFunc func(ctx context.Context, repeated bool) []postgres.ProbeResult
+type probeFunc func(ctx context.Context, repeated bool) []feature.ProbeResult
 
 // probeMonitor publishes the probes that have failed, so that the periodic health evaluation includes them, and repeats
 // the probes until they pass. It does nothing while none has failed. No decision depends on it.
@@ -32,7 +32,7 @@ type probeMonitor struct {
 	host   sched.Host
 	report *report
 
-	failed       []postgres.ProbeResult
+	failed       []feature.ProbeResult
 	server       postmasterRun // the server on which those probes failed
 	backoff      time.Duration
 	dueAt        time.Duration
@@ -51,14 +51,14 @@ func postmasterRunOf(r *api.Report) postmasterRun {
 }
 
 // runOnRequest runs all probes. It cancels a repetition, which would use up the time of the request.
-func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []postgres.ProbeResult {
+func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []feature.ProbeResult {
 	m.requested = true
 	defer func() { m.requested = false }()
 	if m.cancelRepeat != nil {
 		m.cancelRepeat()
 	}
 	if !m.host.Await(ctx, sched.NoTimeout, func() bool { return m.cancelRepeat == nil }) {
-		return untestedProbeResults(postgres.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
+		return untestedProbeResults(feature.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
 	}
 	m.backoff = probeMinBackoff
 	return m.run(ctx, probe, false)
@@ -66,7 +66,7 @@ func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []post
 
 // retryFailedIfDue runs the probes again in the background if one has failed and the backoff has elapsed.
 func (m *probeMonitor) retryFailedIfDue(ctx context.Context, probe probeFunc) {
-	canPass := slices.ContainsFunc(m.failed, func(r postgres.ProbeResult) bool { return r.Kind != postgres.ProbeCommit })
+	canPass := slices.ContainsFunc(m.failed, func(r feature.ProbeResult) bool { return r.Kind != feature.ProbeCommit })
 	isDue := canPass && m.host.Now() >= m.dueAt
 	isProbing := m.requested || m.cancelRepeat != nil
 	isBusy := isProbing || m.report.Load().Task != "" // A new session could delay a shutdown.
@@ -82,13 +82,13 @@ func (m *probeMonitor) retryFailedIfDue(ctx context.Context, probe probeFunc) {
 	})
 }
 
-func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) (results []postgres.ProbeResult) {
+func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) (results []feature.ProbeResult) {
 	server := postmasterRunOf(m.report.Load())
 	err := sched.CallErr(m.host, func() error {
 		return sched.RecoverPanic(func() error { results = probe(ctx, repeated); return nil })
 	})
 	if err != nil {
-		results = untestedProbeResults(postgres.ProbeUnknown, err.Error(), "report this defect of the controller")
+		results = untestedProbeResults(feature.ProbeUnknown, err.Error(), "report this defect of the controller")
 	}
 	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
 		m.recordFailures(results, server)
@@ -97,19 +97,19 @@ func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) 
 }
 
 // recordFailures replaces the failures with those of a run. It keeps the earlier ones that the run could not test.
-func (m *probeMonitor) recordFailures(results []postgres.ProbeResult, server postmasterRun) {
-	var failed []postgres.ProbeResult
+func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server postmasterRun) {
+	var failed []feature.ProbeResult
 	for _, r := range results {
-		if r.Outcome != postgres.ProbeFailed || !slices.Contains(criticalProbes, r.Kind) {
+		if r.Outcome != feature.ProbeFailed || !slices.Contains(criticalProbes, r.Kind) {
 			continue
 		}
-		if r.Kind == postgres.ProbeCommit {
+		if r.Kind == feature.ProbeCommit {
 			r.Error += "; this was at " + m.host.Date().UTC().Format(time.RFC3339) + "; run `pgregent check` to try again"
 		}
 		failed = append(failed, r)
 	}
 	for _, old := range m.failed {
-		isObsolete := old.Kind == postgres.ProbeCommit && server != m.server
+		isObsolete := old.Kind == feature.ProbeCommit && server != m.server
 		if !isObsolete && !supersedesProbeFailure(old, results) {
 			failed = append(failed, old)
 		}
@@ -123,14 +123,14 @@ func (m *probeMonitor) recordFailures(results []postgres.ProbeResult, server pos
 // supersedesProbeFailure reports whether results replace the earlier failure old. A probe is also missing from results
 // if its target no longer exists. A missing probe therefore clears the failure, unless it is the commit probe or the
 // login that it needs was not tested.
-func supersedesProbeFailure(old postgres.ProbeResult, results []postgres.ProbeResult) bool {
-	isComplete := old.Kind != postgres.ProbeCommit
+func supersedesProbeFailure(old feature.ProbeResult, results []feature.ProbeResult) bool {
+	isComplete := old.Kind != feature.ProbeCommit
 	for _, r := range results {
 		if r.Kind == old.Kind && r.Target == old.Target {
-			return r.Outcome != postgres.ProbeUnknown
+			return r.Outcome != feature.ProbeUnknown
 		}
 		coversTarget := r.Target == "" || r.Target == old.Target
-		isUntestedLogin := r.Kind == postgres.ProbeLogin && r.Outcome == postgres.ProbeUnknown
+		isUntestedLogin := r.Kind == feature.ProbeLogin && r.Outcome == feature.ProbeUnknown
 		if coversTarget && isUntestedLogin {
 			isComplete = false
 		}

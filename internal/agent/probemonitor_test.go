@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -17,8 +18,8 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		n := bare(t, Config{})
 		m := n.probeMonitor
 		runs := 0
-		returning := func(results ...postgres.ProbeResult) probeFunc {
-			return func(context.Context, bool) []postgres.ProbeResult { runs++; return results }
+		returning := func(results ...feature.ProbeResult) probeFunc {
+			return func(context.Context, bool) []feature.ProbeResult { runs++; return results }
 		}
 		request := func(probe probeFunc) { n.host.Do(func() { m.runOnRequest(t.Context(), probe) }) }
 		repeat := func(probe probeFunc) {
@@ -26,17 +27,17 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 			n.host.Do(func() { m.retryFailedIfDue(t.Context(), probe) })
 			synctest.Wait()
 		}
-		commit := postgres.ProbeResult{Kind: postgres.ProbeCommit, Outcome: postgres.ProbeFailed}
-		login := postgres.ProbeResult{Kind: postgres.ProbeLogin, Target: "shop", Outcome: postgres.ProbeFailed}
+		commit := feature.ProbeResult{Kind: feature.ProbeCommit, Outcome: feature.ProbeFailed}
+		login := feature.ProbeResult{Kind: feature.ProbeLogin, Target: "shop", Outcome: feature.ProbeFailed}
 
 		repeat(returning())
 		require.Zero(t, runs, "an idle member runs no probes")
 
 		request(returning(login))
-		repeat(returning(untestedProbeResults(postgres.ProbeUnknown, "", "")...))
+		repeat(returning(untestedProbeResults(feature.ProbeUnknown, "", "")...))
 		require.Len(t, n.Report().FailedProbes, 1, "an inconclusive run clears nothing")
 
-		repeat(func(ctx context.Context, _ bool) []postgres.ProbeResult { <-ctx.Done(); return nil })
+		repeat(func(ctx context.Context, _ bool) []feature.ProbeResult { <-ctx.Done(); return nil })
 		began := time.Now()
 		request(returning(commit, login))
 		require.Zero(t, time.Since(began), "a request does not wait for a repetition")
@@ -46,7 +47,7 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		runs = 0
 		repeat(returning())
 		require.Zero(t, runs, "a commit is not repeated")
-		require.Equal(t, postgres.ProbeCommit, n.Report().FailedProbes[0].Kind)
+		require.Equal(t, feature.ProbeCommit, n.Report().FailedProbes[0].Kind)
 
 		restarted := &api.Report{Server: postgres.Status{PostmasterStart: time.Now()}}
 		m.fillReport(restarted)

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -21,7 +22,7 @@ func (n *Node) Probe(ctx context.Context) api.Probes {
 }
 
 // runProbes is the node's probeFunc.
-func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeResult {
+func (n *Node) runProbes(ctx context.Context, repeated bool) []feature.ProbeResult {
 	r := n.Report()
 	var others []cluster.Member
 	if !repeated {
@@ -29,10 +30,10 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []postgres.ProbeRes
 	}
 	isLeader := r.Cluster.Leader.Name == r.Name
 	isPrimary := isLeader && r.Server.RunsAsPrimary()
-	options := postgres.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
+	options := feature.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
 		Peers: replicationSources(r, others), Rewind: true, NextStart: !repeated, Repeated: repeated}
-	var state postgres.ProbeResult
-	var guard, links, dcsLinks, routes []postgres.ProbeResult
+	var state feature.ProbeResult
+	var guard, links, dcsLinks, routes []feature.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = n.probeStateDir(ctx) })
 	wg.Go(func() { links = n.probeAPIs(ctx, others) })
@@ -50,18 +51,18 @@ func otherMembers(r *api.Report) []cluster.Member {
 	return slices.DeleteFunc(slices.Clone(r.Cluster.Members), func(m cluster.Member) bool { return m.Name == r.Name })
 }
 
-func untestedProbeResults(outcome postgres.ProbeOutcome, why, remedy string) []postgres.ProbeResult {
-	return []postgres.ProbeResult{{Kind: postgres.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
+func untestedProbeResults(outcome feature.ProbeOutcome, why, remedy string) []feature.ProbeResult {
+	return []feature.ProbeResult{{Kind: feature.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
 }
 
-func (n *Node) probePostgres(ctx context.Context, r *api.Report, options postgres.ProbeOptions) []postgres.ProbeResult {
-	prober := n.deps.Postgres.Capabilities().Probe
+func (n *Node) probePostgres(ctx context.Context, r *api.Report, options feature.ProbeOptions) []feature.ProbeResult {
+	prober := feature.Of(n.deps.Postgres.Capabilities()).Probe
 	isRunning := r.Server.Responding || r.Writable
 	switch {
 	case prober == nil:
-		return untestedProbeResults(postgres.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
+		return untestedProbeResults(feature.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
 	case !isRunning || r.Cluster.InUpgradeCutover(): // pg_upgrade must find no new WAL and no other session.
-		return untestedProbeResults(postgres.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
+		return untestedProbeResults(feature.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}
 	return prober.Probe(ctx, options)
 }
@@ -77,14 +78,14 @@ func replicationSources(r *api.Report, others []cluster.Member) (sources []postg
 
 // probeStateDir replaces a file in the same way as the state is saved. The periodic probe only overwrites one, which works
 // even in a directory that is not writable.
-func (n *Node) probeStateDir(ctx context.Context) postgres.ProbeResult {
+func (n *Node) probeStateDir(ctx context.Context) feature.ProbeResult {
 	var err error
 	n.host.Do(func() { err = n.stateDir.Save(ctx, "state-probe", []byte("\n")) })
 	return probeResultFromError(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
 }
 
 // probeGuard requests the guard's state. The loop of an idle standby does so only once in loop_wait.
-func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) {
+func (n *Node) probeGuard(ctx context.Context) (results []feature.ProbeResult) {
 	n.host.Do(func() {
 		if n.guard.PID == 0 { // The agent has not connected to one yet.
 			return
@@ -96,7 +97,7 @@ func (n *Node) probeGuard(ctx context.Context) (results []postgres.ProbeResult) 
 }
 
 // probeAPIs polls the members as an election would. It repeats a failed poll once, because the timeout is short.
-func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results []postgres.ProbeResult) {
+func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results []feature.ProbeResult) {
 	const remedy = "repair the network between them; check firewalls, certificates and restapi.connect_address"
 	var failed []cluster.Member
 	for i, poll := range n.PollMembers(ctx, members) {
@@ -112,7 +113,7 @@ func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results
 	return results
 }
 
-func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResult) {
+func (n *Node) probeDCSPeers(ctx context.Context) (results []feature.ProbeResult) {
 	const remedy = "repair the network between them; allow the DCS's peer port in every firewall"
 	if n.cfg.ProbeDCSPeers == nil {
 		return nil
@@ -124,7 +125,7 @@ func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResul
 			func() (map[string]error, error) { return n.cfg.ProbeDCSPeers(ctx), nil })
 	})
 	if err != nil {
-		return []postgres.ProbeResult{{Kind: api.ProbeDCSPeer, Outcome: postgres.ProbeUnknown, Error: err.Error(),
+		return []feature.ProbeResult{{Kind: api.ProbeDCSPeer, Outcome: feature.ProbeUnknown, Error: err.Error(),
 			Remedy: "run `pgregent check --timeout 30s`"}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(outcomes)) {
@@ -133,12 +134,12 @@ func (n *Node) probeDCSPeers(ctx context.Context) (results []postgres.ProbeResul
 	return results
 }
 
-func probeResultFromError(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+func probeResultFromError(kind feature.ProbeKind, target string, err error, remedy string) feature.ProbeResult {
 	if certificateRejectionReason(err) != "" {
 		remedy = "correct the certificate of " + target + ", or restore the CA file on this member (ca.crt in pki.dir, or cacert)"
 	}
 	if err != nil {
-		return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: err.Error(), Remedy: remedy}
+		return feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbeFailed, Error: err.Error(), Remedy: remedy}
 	}
-	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbePassed}
+	return feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbePassed}
 }

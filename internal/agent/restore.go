@@ -35,7 +35,7 @@ func (n *Node) writeRestoreRecord(ctx context.Context, r cluster.Restore) error 
 // acquired the lease before, in which case this transaction fails, or it finds the new lineage in the record that it would
 // have to replace.
 func (n *Node) commitRestore(ctx context.Context, r cluster.Restore) error {
-	forked := n.server.Replacement
+	forked := n.server.Replacement()
 	branch := ancestry.Branch{History: forked.History, Promotions: ancestry.PromotionsIn(forked.History)}
 	// The flush positions are dropped. They lie on the abandoned branch, and every member would seem to have lost WAL.
 	old, _ := n.lease.Metadata()

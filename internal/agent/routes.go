@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 )
 
 // probeCallbackRoutes tests whether the callbacks' routes lead to this member. It returns nil unless the member is the
 // primary throughout the test, because the routes are expected to move otherwise. It runs outside the HA loop.
-func (n *Node) probeCallbackRoutes(ctx context.Context) []postgres.ProbeResult {
+func (n *Node) probeCallbackRoutes(ctx context.Context) []feature.ProbeResult {
 	r := n.Report()
 	if !r.Writable || !r.Server.Responding {
 		return nil

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // Scripts runs the operator's pre_promote and before_stop hooks during planned role changes. Fencing never waits for a
@@ -138,7 +138,7 @@ func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 }
 
 // findUnexecutable returns the scripts that cannot be executed.
-func (s *scripts) findUnexecutable(ctx context.Context) (broken []postgres.BrokenCommand, _ error) {
+func (s *scripts) findUnexecutable(ctx context.Context) (broken []feature.BrokenCommand, _ error) {
 	if s.Scripts == nil {
 		return nil, nil
 	}
@@ -151,7 +151,7 @@ func (s *scripts) findUnexecutable(ctx context.Context) (broken []postgres.Broke
 	})
 	for _, setting := range slices.Sorted(maps.Keys(failures)) {
 		if failures[setting] != nil {
-			broken = append(broken, postgres.BrokenCommand{Setting: setting, Cause: failures[setting].Error()})
+			broken = append(broken, feature.BrokenCommand{Setting: setting, Cause: failures[setting].Error()})
 		}
 	}
 	return broken, err

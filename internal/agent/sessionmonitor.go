@@ -7,9 +7,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -22,12 +22,12 @@ const (
 	sessionRepairInterval = 10 * time.Minute
 )
 
-// sessionMonitor tracks whether the local server can start sessions; see postgres.SessionProber.
+// sessionMonitor tracks whether the local server can start sessions; see feature.SessionProber.
 type sessionMonitor struct {
 	host sched.Host
 
 	postmaster  int // the server to which the results belong
-	last        postgres.SessionResult
+	last        feature.SessionResult
 	since       time.Duration // when the probe first had the outcome of last
 	isConfirmed bool          // at least two probes in a row have had that outcome
 
@@ -69,14 +69,14 @@ func (n *Node) mayProbeSession() bool {
 }
 
 func (m *sessionMonitor) interval() time.Duration {
-	if m.last.Outcome == postgres.SessionPassed {
+	if m.last.Outcome == feature.SessionPassed {
 		return sessionProbeInterval
 	}
 	return sessionRetryInterval
 }
 
 // record takes in the result of a probe, and reports whether the HA loop should see it at once.
-func (m *sessionMonitor) record(postmaster int, result postgres.SessionResult) (isUrgent bool) {
+func (m *sessionMonitor) record(postmaster int, result feature.SessionResult) (isUrgent bool) {
 	m.forgetUnless(postmaster)
 	isChanged := result.Outcome != m.last.Outcome
 	if isChanged {
@@ -85,7 +85,7 @@ func (m *sessionMonitor) record(postmaster int, result postgres.SessionResult) (
 	isNewlyConfirmed := !m.isConfirmed && result.Cause != ""
 	m.last = result
 	m.isConfirmed = !isChanged
-	if result.Outcome == postgres.SessionPassed {
+	if result.Outcome == feature.SessionPassed {
 		m.isStillUnproven = false
 	}
 	return isChanged || isNewlyConfirmed || m.isFaulty()
@@ -95,14 +95,14 @@ func (m *sessionMonitor) record(postmaster int, result postgres.SessionResult) (
 func (m *sessionMonitor) forgetUnless(postmaster int) {
 	if postmaster != m.postmaster {
 		m.postmaster = postmaster
-		m.last = postgres.SessionResult{}
+		m.last = feature.SessionResult{}
 		m.isConfirmed = false
 	}
 }
 
 // isFaulty reports whether sessions fail for a cause that may be this member's own.
 func (m *sessionMonitor) isFaulty() bool {
-	return m.isConfirmed && (m.last.Outcome == postgres.SessionFailed || m.last.Outcome == postgres.SessionRejected)
+	return m.isConfirmed && (m.last.Outcome == feature.SessionFailed || m.last.Outcome == feature.SessionRejected)
 }
 
 // recordRestart is called when PostgreSQL is restarted, whoever has requested that.
@@ -122,11 +122,11 @@ func (m *sessionMonitor) recordHandover() {
 }
 
 func (m *sessionMonitor) view() policy.Sessions {
-	v := policy.Sessions{Probed: m.last.Outcome != postgres.SessionUntested}
+	v := policy.Sessions{Probed: m.last.Outcome != feature.SessionUntested}
 	if m.isFaulty() {
 		v.Fault = policy.Cause(m.last.Cause)
 		v.FailingFor = m.host.Now() - m.since
-		v.AgentOnly = m.last.Outcome == postgres.SessionRejected
+		v.AgentOnly = m.last.Outcome == feature.SessionRejected
 		v.MayRestart = m.last.RestartCures && !m.isStillUnproven && m.host.Now() >= m.nextRestartAt
 	}
 	return v
@@ -139,14 +139,14 @@ func (m *sessionMonitor) reportProblem(problems *component.Problems) {
 	p := problem.Problem{Remedy: m.last.Remedy}
 	switch {
 	case !m.isConfirmed:
-	case m.last.Outcome == postgres.SessionFailed:
+	case m.last.Outcome == feature.SessionFailed:
 		p.Code = problemcode.NewSessionsFail
 		p.Cause = "new sessions fail: " + m.last.Cause
 	case isReported:
-	case m.last.Outcome == postgres.SessionBlocked:
+	case m.last.Outcome == feature.SessionBlocked:
 		p.Code = problemcode.NewSessionsBlocked
 		p.Cause = "new sessions are blocked: " + m.last.Cause
-	case m.last.Outcome == postgres.SessionRejected:
+	case m.last.Outcome == feature.SessionRejected:
 		p.Code = problemcode.NewSessionsRejected
 		p.Cause = "the agent cannot open a new session: " + m.last.Cause
 	}
@@ -154,5 +154,5 @@ func (m *sessionMonitor) reportProblem(problems *component.Problems) {
 }
 
 func (m *sessionMonitor) fillReport(r *api.Report) {
-	r.SessionsWork = m.last.Outcome == postgres.SessionPassed && m.host.Now() >= m.nextTakeoverAt
+	r.SessionsWork = m.last.Outcome == feature.SessionPassed && m.host.Now() >= m.nextTakeoverAt
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -21,22 +22,24 @@ type probedServer struct {
 	*lockable
 
 	mu           sync.Mutex
-	fault        postgres.SessionResult
+	fault        feature.SessionResult
 	isPersistent bool // the fault outlasts a start
 	starts       int  // since the fault was set
 }
 
 func (s *probedServer) Capabilities() postgres.Capabilities {
 	caps := s.lockable.Capabilities()
-	caps.ProbeSessions = s
+	features := feature.Of(caps)
+	features.ProbeSessions = s
+	caps.Features = features
 	return caps
 }
 
-func (s *probedServer) ProbeSession(context.Context) postgres.SessionResult {
+func (s *probedServer) ProbeSession(context.Context) feature.SessionResult {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.fault.Cause == "" || s.starts > 0 && !s.isPersistent {
-		return postgres.SessionResult{Outcome: postgres.SessionPassed}
+		return feature.SessionResult{Outcome: feature.SessionPassed}
 	}
 	return s.fault
 }
@@ -48,7 +51,7 @@ func (s *probedServer) Command(ctx context.Context, role postgres.Role) (postgre
 	return s.lockable.Command(ctx, role)
 }
 
-func (n *bubbleNode) failSessions(fault postgres.SessionResult, isPersistent bool) {
+func (n *bubbleNode) failSessions(fault feature.SessionResult, isPersistent bool) {
 	s := n.control.(*probedServer)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,10 +86,10 @@ func inProbedBubble(t *testing.T, names []string, f func(t *testing.T, b *bubble
 }
 
 var (
-	curableFault   = postgres.SessionResult{Outcome: postgres.SessionFailed, Cause: "shared memory", RestartCures: true}
-	incurableFault = postgres.SessionResult{Outcome: postgres.SessionFailed, Cause: "missing library"}
-	rejectedAgent  = postgres.SessionResult{Outcome: postgres.SessionRejected, Cause: "pg_hba.conf"}
-	busyServer     = postgres.SessionResult{Outcome: postgres.SessionBlocked, Cause: "too many clients"}
+	curableFault   = feature.SessionResult{Outcome: feature.SessionFailed, Cause: "shared memory", RestartCures: true}
+	incurableFault = feature.SessionResult{Outcome: feature.SessionFailed, Cause: "missing library"}
+	rejectedAgent  = feature.SessionResult{Outcome: feature.SessionRejected, Cause: "pg_hba.conf"}
+	busyServer     = feature.SessionResult{Outcome: feature.SessionBlocked, Cause: "too many clients"}
 )
 
 func TestLeaderHandsOverToMemberWhoseSessionsWork(t *testing.T) {
@@ -103,13 +106,13 @@ func TestLeaderHandsOverToMemberWhoseSessionsWork(t *testing.T) {
 		require.Equal(t, http.StatusServiceUnavailable, old.healthCheck("/replica"))
 		require.Equal(t, http.StatusOK, preferred.healthCheck("/replica"))
 
-		old.failSessions(postgres.SessionResult{}, false)
+		old.failSessions(feature.SessionResult{}, false)
 		b.until("back in service", 5*time.Second, func() bool { return old.healthCheck("/replica") == http.StatusOK })
 	})
 }
 
 func TestFailingSessionsStopNothingWithoutACure(t *testing.T) {
-	everywhere := func(fault postgres.SessionResult, isLockedOut bool) func(*bubble) {
+	everywhere := func(fault feature.SessionResult, isLockedOut bool) func(*bubble) {
 		return func(b *bubble) {
 			for _, n := range b.nodes {
 				n.failSessions(fault, true)

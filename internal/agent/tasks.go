@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -160,7 +161,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 			next.Failures += t.LastOutcome.Failures
 		}
 		next.Permanent = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
-			errors.Is(err, errPrePromoteRefused) || errors.Is(err, postgres.ErrNotAtCheckpoint) ||
+			errors.Is(err, errPrePromoteRefused) || errors.Is(err, feature.ErrNotAtCheckpoint) ||
 			// A standby that does not start in time counts as a permanent failure, so that another member takes over if
 			// it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)

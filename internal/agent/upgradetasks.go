@@ -132,7 +132,7 @@ func (n *Node) beginSwitchVersion(ctx context.Context, a planned.SwitchVersion) 
 		// PostgreSQL must be started again even if the cluster is paused, or the upgrade would stay half done.
 		return err
 	}
-	u, id := n.store.Upgrade, n.server.Upgrade.ID
+	u, id := n.store.Upgrade, n.server.Upgrade().ID
 	n.startUpgradeTask(ctx, planned.TaskSwitchVersion, "", func(ctx context.Context) (err error) {
 		if a.ForClone {
 			err = n.postgres.UpgradeByClone(ctx, u.ID, upgrade.TargetVersion(u))

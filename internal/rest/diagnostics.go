@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -42,14 +43,14 @@ type Diagnostics struct {
 	// Proxies lists the proxies that are connected to this member.
 	Proxies []health.Proxy `json:"proxies,omitempty"`
 	// FailedProbes is Report.FailedProbes.
-	FailedProbes []postgres.ProbeResult `json:"failed_probes,omitempty"`
+	FailedProbes []feature.ProbeResult `json:"failed_probes,omitempty"`
 	// Indicators is as new as Inspection. Without that, it is the member's last regular sample, or nil.
-	Indicators *postgres.Indicators `json:"indicators,omitempty"`
+	Indicators *feature.Indicators `json:"indicators,omitempty"`
 	// LastCrash is Report.LastCrash.
 	LastCrash api.Crash `json:"last_crash,omitzero"`
-	// Inspection is nil if PostgreSQL does not respond, Options.Inspect is not set, or it failed with InspectionError.
-	Inspection      *postgres.Inspection `json:"inspection,omitempty"`
-	InspectionError string               `json:"inspection_error,omitempty"`
+	// Inspection is nil if PostgreSQL does not respond, the member cannot inspect it, or that failed with InspectionError.
+	Inspection      *feature.Inspection `json:"inspection,omitempty"`
+	InspectionError string              `json:"inspection_error,omitempty"`
 }
 
 // SlotUsage describes the WAL that a replication slot retains.
@@ -80,11 +81,11 @@ const (
 type inspectionCache struct {
 	mu              sync.Mutex
 	lastInspectedAt time.Time // when the last inspection finished
-	lastInspection  postgres.Inspection
+	lastInspection  feature.Inspection
 	lastErr         error
 }
 
-func (i *inspectionCache) get(ctx context.Context, inspect func(context.Context) (postgres.Inspection, error)) (postgres.Inspection, error) {
+func (i *inspectionCache) get(ctx context.Context, inspect func(context.Context) (feature.Inspection, error)) (feature.Inspection, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if time.Since(i.lastInspectedAt) >= inspectionCacheTTL {
@@ -105,8 +106,8 @@ func (a *API) getDiagnostics(x *exchange) *textResponse {
 	if x.query().Has("observed") {
 		return x.writeJSON(d)
 	}
-	if s.Inspect != nil && x.report.Server.Responding {
-		if inspection, err := a.inspectionCache.get(x.req.Context(), s.Inspect); err != nil {
+	if a.services.Inspector != nil && x.report.Server.Responding {
+		if inspection, err := a.inspectionCache.get(x.req.Context(), a.services.Inspector.Inspect); err != nil {
 			d.InspectionError = err.Error()
 		} else {
 			d.Inspection = &inspection
@@ -124,7 +125,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
 	d.Proxies = r.Proxies.List()
 	d.MaxRetainedWAL = server.MaxRetainedWAL
-	d.Indicators = server.Indicators
+	d.Indicators = feature.StatusOf(server).Indicators
 	d.LastCrash = r.LastCrash
 	d.ReplayStallSeconds = r.ReplayStall.Seconds()
 	if r.Backups != nil {

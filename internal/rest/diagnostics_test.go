@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -21,10 +22,10 @@ func TestDiagnostics(t *testing.T) {
 	server.Walsenders = []postgres.Walsender{
 		{ApplicationName: "b", Flushed: 900, Replayed: 700}, {ApplicationName: "backup"}, {ApplicationName: "cdc", Flushed: 1, Logical: true},
 	}
-	inspection := postgres.Inspection{Extensions: map[string]string{"plpgsql": "1.0"}}
+	inspection := feature.Inspection{Extensions: map[string]string{"plpgsql": "1.0"}}
 	o := roles()
-	o.Inspect = func(context.Context) (postgres.Inspection, error) { return inspection, nil }
-	api := httptest.NewServer(NewHandler(n, o))
+	inspect := inspectFunc(func(context.Context) (feature.Inspection, error) { return inspection, nil })
+	api := httptest.NewServer(NewHandler(n, o).WithServices(Services{Inspector: inspect}))
 	defer api.Close()
 
 	got, err := NewClient(ClientOptions{Username: "monitor", Password: "monitor-secret"}).Diagnostics(t.Context(), api.URL)
@@ -55,11 +56,11 @@ func TestDiagnosticsOfPatroniMember(t *testing.T) {
 func TestInspectionsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		calls := 0
-		api := NewHandler(primaryNode(), Options{Inspect: func(ctx context.Context) (postgres.Inspection, error) {
+		api := NewHandler(primaryNode(), Options{}).WithServices(Services{Inspector: inspectFunc(func(ctx context.Context) (feature.Inspection, error) {
 			calls++
 			<-ctx.Done()
-			return postgres.Inspection{}, errors.New("hung")
-		}})
+			return feature.Inspection{}, errors.New("hung")
+		})})
 		request := func() {
 			w := httptest.NewRecorder()
 			api.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/diagnostics", nil))
@@ -73,3 +74,7 @@ func TestInspectionsAreLimited(t *testing.T) {
 		require.Equal(t, 2, calls)
 	})
 }
+
+type inspectFunc func(context.Context) (feature.Inspection, error)
+
+func (f inspectFunc) Inspect(ctx context.Context) (feature.Inspection, error) { return f(ctx) }

@@ -3,14 +3,14 @@ package rest
 import (
 	"net/http"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // postPrewarm handles POST /prewarm. It responds when the pages are loaded, and stops loading if the leader disconnects.
 func (a *API) postPrewarm(x *exchange) *textResponse {
 	var q api.PrewarmRequest
-	return a.serveLargeLeaderRequest(x, postgres.MaxHotPagesSize, &q, func() *textResponse {
+	return a.serveLargeLeaderRequest(x, feature.MaxHotPagesSize, &q, func() *textResponse {
 		if q.Seconds <= 0 {
 			return badRequest("seconds: must be positive")
 		}

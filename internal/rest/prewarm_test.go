@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -22,11 +23,11 @@ func TestPostPrewarm(t *testing.T) {
 		code, text, _ := call(primaryNode(), o, "POST", api.PrewarmPath, string(body))
 		return code, text
 	}
-	code, text := post(Options{}, "a", postgres.MaxHotPagesSize)
+	code, text := post(Options{}, "a", feature.MaxHotPagesSize)
 	require.Equal(t, 200, code, text)
-	require.JSONEq(t, fmt.Sprintf(`{"hot_pages":%d,"resident_pages":0}`, postgres.MaxHotPagesSize), text)
+	require.JSONEq(t, fmt.Sprintf(`{"hot_pages":%d,"resident_pages":0}`, feature.MaxHotPagesSize), text)
 
-	code, _ = post(Options{}, "a", postgres.MaxHotPagesSize+maxRequestSize)
+	code, _ = post(Options{}, "a", feature.MaxHotPagesSize+maxRequestSize)
 	require.Equal(t, 413, code)
 	code, _ = post(Options{}, "x", 1)
 	require.Equal(t, 503, code)

@@ -1,6 +1,9 @@
 package rest
 
-import "github.com/pgregent/pgregent/internal/service/protected"
+import (
+	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/service/protected"
+)
 
 // Services are the parts of a member that run next to its agent. The endpoints of a nil service respond with 501.
 type Services struct {
@@ -9,6 +12,8 @@ type Services struct {
 	Backups   Backups
 	InPlace   InPlace
 	HBA       HBAReader
+	Inspector feature.Inspector
+	Verifier  feature.Verifier
 }
 
 // WithServices gives the API access to the member's services, and returns it. Call it before the API serves requests.

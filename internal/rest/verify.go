@@ -26,7 +26,7 @@ type VerifyRequest struct {
 
 // postVerify handles POST /verify.
 func (a *API) postVerify(x *exchange) *textResponse {
-	if x.settings.Verify == nil {
+	if a.services.Verifier == nil {
 		return &textResponse{http.StatusNotImplemented, "this member cannot verify its data"}
 	}
 	body, rejection := x.readBody(false)
@@ -46,7 +46,7 @@ func (a *API) postVerify(x *exchange) *textResponse {
 		options.MaxRate = int64(*q.MaxRate) << 20
 	}
 	x.suspendWriteDeadline()
-	result := x.settings.Verify(x.req.Context(), options)
+	result := a.services.Verifier.Verify(x.req.Context(), options)
 	if hasVerdict := len(result.Damage) > 0 || result.Incomplete == ""; hasVerdict && !q.CheckpointOnly {
 		a.awaitVerificationPublished(x.req.Context(), len(result.Damage) > 0)
 	}

@@ -5,19 +5,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
-	"github.com/pgregent/pgregent/postgres/local/internal/copies"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/indicators"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
-	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
-	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
-	"github.com/pgregent/pgregent/postgres/local/internal/verify"
 )
 
 // createComponents creates the components, each from those before it. s.programs must be set.
@@ -65,19 +61,6 @@ func (s *Server) createComponents() {
 	s.remote = remote.New(s.dir, s.programs, s.client, s.log)
 	s.wal = pgwal.New(pgwal.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.programs, s.log)
 	s.slots = slots.New(slots.Config{UseUnixSocketRepl: cfg.UseUnixSocketRepl, Now: cfg.Now}, s.dir, s.programs, s.client, s.log)
-	s.warmer = prewarm.New(s.client, cfg.Database)
-	s.upgrader = upgrade.New(s.dir, s.programs, s.client, s.slots, s.log)
-	s.verifier = verify.New(verify.Config{Name: cfg.Name, Scope: cfg.Scope}, s.dir, s.client, s.remote, s.log)
-	s.copier = copies.New(copies.Config{
-		Database:     cfg.Database,
-		ListenHosts:  s.listenHosts,
-		PeerHost:     s.peerHost,
-		FindPrograms: s.upgrader.FindPrograms,
-	}, s.dir, s.programs, s.client, s.log)
-	s.indicators = indicators.New(indicators.Config{
-		Now:                       cfg.Now,
-		UnverifiedChecksumFailure: s.unverifiedChecksumFailure,
-	}, s.programs, s.client)
 	s.createDataComponents()
 
 	s.observer.init()
@@ -99,7 +82,6 @@ func (s *Server) createDataComponents() {
 		RewindOptions: cfg.RewindOptions,
 	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
-		Recover:              s.copier.RecoverDataDir,
 		Scope:                cfg.Scope,
 		CustomConf:           cfg.CustomConf,
 		Port:                 s.port,
@@ -110,6 +92,37 @@ func (s *Server) createDataComponents() {
 		PostBootstrap:        cfg.PostBootstrap,
 		PostBootstrapTimeout: cfg.PostBootstrapTimeout,
 	}, s.dir, s.programs, s.client, s.conf, s.cloner, s.log)
+}
+
+// attachFeatures creates the components of the features, from those of the core.
+func (s *Server) attachFeatures(features []Feature, upgrade datadir.UpgradeRecord) {
+	core := component.Core{
+		Name:         s.cfg.Name,
+		Scope:        s.cfg.Scope,
+		Database:     s.cfg.Database,
+		ListenHosts:  s.listenHosts,
+		PeerHost:     s.peerHost,
+		Now:          s.cfg.Now,
+		Log:          s.log,
+		Upgrade:      upgrade,
+		Programs:     s.programs,
+		Dir:          s.dir,
+		ServerLog:    s.serverLog,
+		Client:       s.client,
+		Conf:         s.conf,
+		Remote:       s.remote,
+		Slots:        s.slots,
+		Archiver:     s.archiver,
+		Bootstrapper: s.bootstrapper,
+	}
+	for _, attach := range features {
+		attach(component.Attachment{Core: core, Features: &s.features})
+	}
+	s.features.Access = s.conf
+	s.features.ProbeSessions = sessionProber{s}
+	if s.features.Probe != nil {
+		s.features.Probe = lockAwareProber{s, s.features.Probe}
+	}
 }
 
 // socketDirs returns the configured value of unix_socket_directories, or "" before the first Configure.

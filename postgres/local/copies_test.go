@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/backup/pgbackrest"
@@ -96,13 +97,13 @@ func (r *backedUpRig) flush() backup.Recovery {
 	return backup.Recovery{Backup: r.backup, Branch: branch, ArchiveEnd: (mark.LSN/copiesSegmentSize + 1) * copiesSegmentSize}
 }
 
-func (r *backedUpRig) create(id string, purpose backup.Purpose, recovery backup.Recovery, target backup.Target) (backup.Copy, error) {
+func (r *backedUpRig) create(id string, purpose feature.CopyPurpose, recovery backup.Recovery, target backup.Target) (feature.Copy, error) {
 	recovery.Target = target
 	return r.copier.CreateCopy(r.t.Context(), id, purpose, r.repo, recovery, nil)
 }
 
 // queryCopy runs a query as a user would.
-func (r *backedUpRig) queryCopy(c backup.Copy, sql string) string {
+func (r *backedUpRig) queryCopy(c feature.Copy, sql string) string {
 	r.t.Helper()
 	conn, err := pgconn.Connect(r.t.Context(), fmt.Sprintf("%s dbname=postgres user=%s password=%s lock_timeout=5s", c.ConnString,
 		r.cfg.Superuser.Username, r.cfg.Superuser.Password))
@@ -161,8 +162,8 @@ func testCopyTargets(t *testing.T, major string) {
 	r.run("DROP TABLE spaced", "INSERT INTO t VALUES (5)", "CHECKPOINT")
 	r.flush()
 
-	records := map[string]backup.Record{}
-	r.must(r.copier.ScanWAL(ctx, r.repo, recovery.Branch, r.backup.Major, r.backup.Stop.LSN, recovery.ArchiveEnd, func(record backup.Record) bool {
+	records := map[string]feature.WALRecord{}
+	r.must(r.copier.ScanWAL(ctx, r.repo, recovery.Branch, r.backup.Major, r.backup.Stop.LSN, recovery.ArchiveEnd, func(record feature.WALRecord) bool {
 		records[fmt.Sprint(record.XID, record.Name)] = record
 		return true
 	}))
@@ -181,7 +182,7 @@ func testCopyTargets(t *testing.T, major string) {
 		{backup.Target{Time: afterFirst}, "1"},
 		{backup.Target{Name: "second"}, "1,2"},
 	} {
-		c, err := r.create("c", backup.PurposeInspect, recovery, test.target)
+		c, err := r.create("c", feature.PurposeInspect, recovery, test.target)
 		r.must(err)
 		r.queryCopy(c, "SELECT pg_wal_replay_resume()")
 		require.Equal(t, test.want, r.queryCopy(c, rows), "%+v", test.target)
@@ -192,7 +193,7 @@ func testCopyTargets(t *testing.T, major string) {
 	require.EqualValues(t, []wal.Timeline{2, 1}, []wal.Timeline{positions[0].Timeline, positions[2].Timeline})
 
 	before := fsutil.TreeSize(location)
-	end, err := r.create("end", backup.PurposeInspect, recovery, backup.Target{})
+	end, err := r.create("end", feature.PurposeInspect, recovery, backup.Target{})
 	r.must(err)
 	require.Equal(t, wal.Position{Timeline: 2, LSN: recovery.ArchiveEnd}, end.Position)
 	require.Equal(t, "4MB off", r.queryCopy(end, "SELECT current_setting('work_mem') || ' ' || current_setting('archive_mode')"))
@@ -209,14 +210,14 @@ func testCopyTargets(t *testing.T, major string) {
 	require.Equal(t, before, fsutil.TreeSize(location))
 	r.must(r.copier.RemoveCopy(ctx, "end"))
 
-	_, err = r.create("c", backup.PurposeReplace, recovery, backup.Target{})
+	_, err = r.create("c", feature.PurposeReplace, recovery, backup.Target{})
 	require.ErrorContains(t, err, "newer backup")
-	_, err = r.create("c", backup.PurposeTest, recovery, backup.Target{Time: r.now()})
+	_, err = r.create("c", feature.PurposeTest, recovery, backup.Target{Time: r.now()})
 	require.ErrorContains(t, err, "no commit after")
 	missing := wal.SegmentName(1, r.backup.Stop.LSN+3*copiesSegmentSize, copiesSegmentSize)
 	files, _ := filepath.Glob(filepath.Join(r.repoDir, "archive", "*", "*", "*", missing+"*"))
 	r.must(os.Remove(files[0]))
-	_, err = r.create("c", backup.PurposeTest, recovery, backup.Target{})
+	_, err = r.create("c", feature.PurposeTest, recovery, backup.Target{})
 	require.ErrorContains(t, err, missing)
 	require.NoDirExists(t, r.cfg.DataDir+".copies")
 }
@@ -245,7 +246,7 @@ func testFindDropAndDump(t *testing.T, major string) {
 	r.must(err)
 	require.WithinRange(t, drop.At, beforeDrop, afterDrop)
 
-	_, err = r.create("c", backup.PurposeInspect, recovery, drop.Target)
+	_, err = r.create("c", feature.PurposeInspect, recovery, drop.Target)
 	r.must(err)
 	var script bytes.Buffer
 	require.ErrorContains(t, r.copier.DumpTables(ctx, "c", "postgres", []string{"app.order"}, &script), "no table")
@@ -270,7 +271,7 @@ func testVerifyCopy(t *testing.T, major string) {
 		CREATE EVENT TRIGGER refuse ON ddl_command_start EXECUTE FUNCTION refuse()`)
 	r.takeBackup()
 	recovery := r.flush()
-	_, err := r.create("good", backup.PurposeTest, recovery, backup.Target{})
+	_, err := r.create("good", feature.PurposeTest, recovery, backup.Target{})
 	r.must(err)
 	for sql, want := range map[string]string{
 		"SELECT count(*) = 1 FROM t": "", "SELECT false": "not returned true", "DELETE FROM t RETURNING true": "SQLSTATE 25006",
@@ -286,7 +287,7 @@ func testVerifyCopy(t *testing.T, major string) {
 	r.must(err)
 	require.Empty(t, catalog.Archives[0].Timelines)
 
-	_, err = r.create("bad", backup.PurposeTest, recovery, backup.Target{})
+	_, err = r.create("bad", feature.PurposeTest, recovery, backup.Target{})
 	r.must(err)
 	file := filepath.Join(r.cfg.DataDir+".copies", "bad", "data", r.sql("SELECT pg_relation_filepath('public.t')"))
 	r.must(os.WriteFile(file, bytes.Repeat([]byte{1}, 8192), 0o600))
@@ -308,7 +309,7 @@ func TestCopyRemovesReplayedWAL(t *testing.T) {
 	for range 12 {
 		r.run("INSERT INTO t VALUES (1)", "SELECT pg_switch_wal()", "CHECKPOINT")
 	}
-	c, err := r.create("c", backup.PurposeInspect, r.flush(), backup.Target{})
+	c, err := r.create("c", feature.PurposeInspect, r.flush(), backup.Target{})
 	r.must(err)
 	require.Equal(t, "t", r.queryCopy(c, "SELECT count(*) <= 2 FROM pg_ls_waldir()"))
 
@@ -335,7 +336,7 @@ func testDetachCopy(t *testing.T, major string) {
 	// Every segment gets records that take locks, and no checkpoint lets the copy remove it.
 	r.run("DO $$BEGIN FOR i IN 1..20000 LOOP LOCK TABLE t; COMMIT; END LOOP; END$$",
 		"BEGIN; DROP TABLE t; SELECT pg_create_restore_point('locked'); COMMIT")
-	c, err := r.create("c", backup.PurposeReplace, r.flush(), backup.Target{Name: "locked"})
+	c, err := r.create("c", feature.PurposeReplace, r.flush(), backup.Target{Name: "locked"})
 	r.must(err)
 	require.Equal(t, "1", r.queryCopy(c, "TABLE t"))
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -24,13 +25,13 @@ func testCopyWithoutMemberSuperuser(t *testing.T, major string) {
 	r.cfg.Superuser.Username = "successor"
 	r.reopen()
 
-	_, err := r.create("test", backup.PurposeTest, recovery, backup.Target{Name: "ordinary"})
+	_, err := r.create("test", feature.PurposeTest, recovery, backup.Target{Name: "ordinary"})
 	r.must(err)
 	findings, err := r.copier.VerifyCopy(ctx, "test", backup.Query{SQL: "SELECT NOT rolsuper FROM pg_roles WHERE rolname = 'successor'"})
 	r.must(err)
 	require.Empty(t, findings)
 
-	_, err = r.create("replace", backup.PurposeReplace, recovery, backup.Target{Name: "missing"})
+	_, err = r.create("replace", feature.PurposeReplace, recovery, backup.Target{Name: "missing"})
 	r.must(err)
 	_, err = r.copier.Detach(ctx, "replace")
 	r.must(err)

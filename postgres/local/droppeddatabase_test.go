@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -22,7 +23,7 @@ const validDatabasesSQL = "SELECT string_agg(datname, ',' ORDER BY datname) FROM
 // inspect returns the result of a query in a temporary copy, and the copy's warning.
 func (r *backedUpRig) inspect(recovery backup.Recovery, target backup.Target, sql string) (result, warning string) {
 	r.t.Helper()
-	c, err := r.create("c", backup.PurposeInspect, recovery, target)
+	c, err := r.create("c", feature.PurposeInspect, recovery, target)
 	r.must(err)
 	result = r.queryCopy(c, sql)
 	r.must(r.copier.RemoveCopy(r.t.Context(), "c"))
@@ -102,9 +103,9 @@ func testTargetDuringDropDatabase(t *testing.T, major string) {
 	recovery := r.flush()
 
 	// No point has both the database and the commit that the target includes.
-	_, err := r.create("c", backup.PurposeReplace, recovery, during)
+	_, err := r.create("c", feature.PurposeReplace, recovery, during)
 	require.ErrorContains(t, err, "shop")
-	require.NotErrorIs(t, err, backup.ErrRecoveryFailed)
+	require.NotErrorIs(t, err, feature.ErrRecoveryFailed)
 	advised, err := wal.ParseLSN(regexp.MustCompile(`--to-lsn (\S+)`).FindStringSubmatch(err.Error())[1])
 	r.must(err)
 	got, _ := r.inspect(recovery, backup.Target{LSN: advised}, validDatabasesSQL)
@@ -157,7 +158,7 @@ func TestCopyWithDamagedDatabaseFails(t *testing.T) {
 	r.run("CREATE DATABASE shop", "CHECKPOINT")
 	r.must(os.RemoveAll(filepath.Join(r.cfg.DataDir, "base", r.sql("SELECT oid FROM pg_database WHERE datname = 'shop'"))))
 	r.takeBackup()
-	_, err := r.create("c", backup.PurposeInspect, r.flush(), backup.Target{})
-	require.ErrorIs(t, err, backup.ErrRecoveryFailed)
+	_, err := r.create("c", feature.PurposeInspect, r.flush(), backup.Target{})
+	require.ErrorIs(t, err, feature.ErrRecoveryFailed)
 	require.ErrorContains(t, err, "shop")
 }

@@ -36,16 +36,20 @@ func (s *Server) CheckWALAvailable(ctx context.Context, from postgres.Source, at
 // Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	s.isUnprepared.Store(false)
-	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
-		return err
-	}
-	if err := s.copier.AbandonInstallation(); err != nil {
-		return err
+	if copier := s.features.Copier; copier != nil {
+		if err := copier.RemoveInnerCopies(ctx); err != nil {
+			return err
+		}
+		if err := copier.AbandonInstallation(); err != nil {
+			return err
+		}
 	}
 	if err := s.cloner.Clone(ctx, from, progress); err != nil {
 		return err
 	}
-	s.verifier.ForgetVerdict()
+	if s.features.Monitor != nil {
+		s.features.Monitor.ForgetVerdict()
+	}
 	s.serverLog.ForgetChecksumFailure()
 	return nil
 }
@@ -126,8 +130,10 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source, progress func
 	if err := s.cloner.KillScriptProcesses(); err != nil {
 		return err
 	}
-	if err := s.copier.RemoveInnerCopies(ctx); err != nil {
-		return err
+	if copier := s.features.Copier; copier != nil {
+		if err := copier.RemoveInnerCopies(ctx); err != nil {
+			return err
+		}
 	}
 	return s.rewinder.Rewind(ctx, from, progress)
 }
@@ -152,21 +158,4 @@ func (s *Server) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 // ExpediteShutdown implements postgres.ShutdownExpediter.
 func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
 	return shutdown.Expedite(ctx, s.cfg.DataDir, plan, s.log)
-}
-
-// HotPages implements postgres.Prewarmer. It needs the contrib libraries pg_buffercache and pg_prewarm, but no
-// extension. Until ctx ends it keeps up to nine sessions open, each with a temporary function that the standbys call to
-// load pages.
-func (s *Server) HotPages(ctx context.Context) ([]byte, error) {
-	return s.warmer.HotPages(ctx)
-}
-
-// LoadPages implements postgres.Prewarmer.
-func (s *Server) LoadPages(ctx context.Context, hotPages []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
-	return s.warmer.LoadPages(ctx, hotPages, options)
-}
-
-// CleanUpPrewarm implements postgres.Prewarmer. It drops the temporary functions of HotPages.
-func (s *Server) CleanUpPrewarm(ctx context.Context) error {
-	return s.warmer.DropTempFunctions(ctx)
 }

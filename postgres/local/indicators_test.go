@@ -14,12 +14,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-func (r *rig) sample() postgres.Indicators {
+func (r *rig) sample() feature.Indicators {
 	r.t.Helper()
 	inspection, err := r.Inspect(r.t.Context())
 	r.must(err)
@@ -34,7 +35,7 @@ func TestIndicators(t *testing.T) {
 			in := r.sample()
 			require.Less(t, in.XIDAge.Age, int64(1000))
 			require.Less(t, in.MultiXactMembersUsed, 0.001)
-			require.Equal(t, postgres.Indicators{XIDAge: in.XIDAge, MultiXactAge: in.MultiXactAge,
+			require.Equal(t, feature.Indicators{XIDAge: in.XIDAge, MultiXactAge: in.MultiXactAge,
 				MultiXactMembersUsed: in.MultiXactMembersUsed, Connections: in.Connections, ConnectionLimit: 97}, in)
 			// A scan that runs out of time on a busy machine is repeated by the next sample.
 			await := func(what string, ok func() bool) {
@@ -64,7 +65,7 @@ func TestIndicators(t *testing.T) {
 			r.sql("CREATE SUBSCRIPTION orders CONNECTION 'port=1' PUBLICATION p WITH (connect = false)")
 			require.Empty(t, r.sample().Subscriptions)
 			r.sql("ALTER SUBSCRIPTION orders ENABLE")
-			require.Equal(t, []postgres.Subscription{{Name: "orders", Database: "postgres", SynchronousCommit: "off"}}, r.sample().Subscriptions)
+			require.Equal(t, []feature.Subscription{{Name: "orders", Database: "postgres", SynchronousCommit: "off"}}, r.sample().Subscriptions)
 
 			if major == "16" { // The build that .ci/deps installs lacks ICU.
 				return
@@ -129,29 +130,29 @@ func TestIndicatorsAreSampledInBackground(t *testing.T) {
 	r := newRig(t, "15", func(c *Config) {
 		c.Now = func() time.Duration { return timeSinceBoot() + time.Duration(skipped.Load()) }
 	}).primary()
-	await := func(what string, ok func(*postgres.Indicators) bool) {
+	await := func(what string, ok func(*feature.Indicators) bool) {
 		t.Helper()
 		r.eventually(what, func() bool {
 			skipped.Add(int64(time.Minute))
 			st := r.Observe(t.Context())
 			require.True(t, st.Responding, st.Err)
-			return st.Indicators != nil && ok(st.Indicators)
+			return feature.StatusOf(st).Indicators != nil && ok(feature.StatusOf(st).Indicators)
 		})
 	}
-	await("there is a sample", func(in *postgres.Indicators) bool { return in.ConnectionLimit > 0 })
+	await("there is a sample", func(in *feature.Indicators) bool { return in.ConnectionLimit > 0 })
 	r.sql("CREATE SEQUENCE public.s MAXVALUE 10")
 	r.sql("SELECT setval('public.s', 9)")
-	await("the database is scanned again", func(in *postgres.Indicators) bool { return len(in.Sequences) == 1 })
+	await("the database is scanned again", func(in *feature.Indicators) bool { return len(in.Sequences) == 1 })
 
 	conn := r.session("", nil)
 	defer pgsql.Close(conn)
 	r.must(pgsql.Exec(t.Context(), conn, "BEGIN; LOCK pg_subscription"))
-	await("the failures are reported", func(in *postgres.Indicators) bool {
+	await("the failures are reported", func(in *feature.Indicators) bool {
 		r.sql("SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND backend_type = 'client backend'")
 		return in.Error != "" && len(in.Sequences) == 1
 	})
 	r.must(pgsql.Exec(t.Context(), conn, "ROLLBACK"))
-	await("the error clears", func(in *postgres.Indicators) bool { return in.Error == "" })
+	await("the error clears", func(in *feature.Indicators) bool { return in.Error == "" })
 }
 
 // TestIndicatorsShowRefusedPlugin checks the sample against what PostgreSQL does with a consumer.

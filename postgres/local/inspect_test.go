@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -21,7 +22,7 @@ func TestInspect(t *testing.T) {
 	settings.Parameters["archive_mode"] = "on"
 	settings.Parameters["archive_command"] = "test -f " + gate
 	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
-	inspect := func() postgres.Inspection {
+	inspect := func() feature.Inspection {
 		inspection, err := r.Inspect(t.Context())
 		r.must(err)
 		return inspection
@@ -45,6 +46,6 @@ func TestInspect(t *testing.T) {
 	switchWAL()
 	r.eventually("the failure clears", func() bool {
 		archiver := *inspect().Archiver
-		return archiver.Archived > 0 && archiver == postgres.ArchiverStatus{Archived: archiver.Archived}
+		return archiver.Archived > 0 && archiver == feature.ArchiverStatus{Archived: archiver.Archived}
 	})
 }

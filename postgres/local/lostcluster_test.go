@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/backup/pgbackrest"
@@ -29,7 +30,7 @@ func TestRestoreLostCluster(t *testing.T) {
 	recovery := a.flush()
 	a.proc.Stop(syscall.SIGINT)
 
-	restore := func(target backup.Target) (*rig, RestoredCluster, error) {
+	restore := func(target backup.Target) (*rig, feature.RestoredCluster, error) {
 		for _, dir := range []string{early, late} {
 			a.must(os.RemoveAll(dir))
 			a.must(os.Mkdir(dir, 0o700))
@@ -43,7 +44,7 @@ func TestRestoreLostCluster(t *testing.T) {
 		repo, err := tool.Open(t.Context(), at)
 		b.must(err)
 		recovery.Target = target
-		restored, err := b.RestoreLostCluster(t.Context(), LostCluster{Method: postgres.Method(commands.Clone), Repository: repo,
+		restored, err := b.RestoreLostCluster(t.Context(), feature.LostCluster{Method: postgres.Method(commands.Clone), Repository: repo,
 			Recovery: recovery, Timeline: 5, PromotionID: "restored"}, nil)
 		return b, restored, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -95,13 +96,13 @@ func TestManagedRolesAreRepaired(t *testing.T) {
 		r.must(pgsql.Exec(t.Context(), admin, damage))
 		clock += time.Minute
 		require.True(t, r.Observe(t.Context()).Responding, damage)
-		results := r.Probe(t.Context(), postgres.ProbeOptions{Peers: []postgres.Source{r.source()}, Rewind: true})
-		var kinds []postgres.ProbeKind
+		results := r.Probe(t.Context(), feature.ProbeOptions{Peers: []postgres.Source{r.source()}, Rewind: true})
+		var kinds []feature.ProbeKind
 		for _, result := range results {
-			require.Equal(t, postgres.ProbePassed, result.Outcome, "%s: %+v", damage, result)
+			require.Equal(t, feature.ProbePassed, result.Outcome, "%s: %+v", damage, result)
 			kinds = append(kinds, result.Kind)
 		}
-		require.Contains(t, kinds, postgres.ProbeRewind, damage)
+		require.Contains(t, kinds, feature.ProbeRewind, damage)
 	}
 	require.Equal(t, "t", r.sql("SELECT rolpassword IS NULL FROM pg_authid WHERE rolname = current_user"))
 	require.NotContains(t, r.proc.Log(), "SCRAM-SHA-256$")
@@ -132,7 +133,7 @@ func TestAgentDatabaseIsRestored(t *testing.T) {
 		require.Len(t, remedy, 3, damage)
 		r.must(pgsql.Exec(t.Context(), admin, remedy[1]))
 
-		require.Equal(t, postgres.SessionPassed, r.ProbeSession(t.Context()).Outcome, damage)
+		require.Equal(t, feature.SessionPassed, r.ProbeSession(t.Context()).Outcome, damage)
 		r.until("the agent has left template1", func(st postgres.Status) bool {
 			return st.Responding && r.sql(sessionsIn+"'template1'") == "0"
 		})

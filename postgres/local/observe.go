@@ -93,7 +93,9 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	s.client.MaybeVerifyLogins(s.observer.lifetimeCtx, st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = slices.Concat(s.loginAndSettingProblems(), st.Problems, s.archiver.PollForeignTimelines(s.observer.lifetimeCtx, st))
-		st.Problems = append(st.Problems, s.verifier.Problems(st.Role)...)
+		if s.features.Monitor != nil {
+			st.Problems = append(st.Problems, s.features.Monitor.Problems(st.Role)...)
+		}
 		st.Problems = append(st.Problems, s.sizingProblems(st)...)
 	}
 	s.archiver.BypassArchiveIfRestoreHangs(st)
@@ -108,9 +110,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	}
 	s.certificates.FillStatus(&st, time.Now())
 	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
-	st.Indicators = s.indicators.Latest()
-	st.Upgrade = s.upgrader.State()
-	st.Replacement = s.copier.Replacement()
+	st.Features = s.features.Status()
 	return st
 }
 
@@ -231,7 +231,9 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
-	s.indicators.Poll(l.lifetimeCtx, *st, row.ActiveSubscriptions)
+	if s.features.Monitor != nil {
+		s.features.Monitor.Poll(l.lifetimeCtx, *st, row.ActiveSubscriptions)
+	}
 	problems := append(row.durabilityProblems(), l.writeBlockingProblems(ctx, s, row)...)
 	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.hasStaleSyncExemption(ctx, row) {
 		l.closeConnections()

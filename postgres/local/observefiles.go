@@ -56,7 +56,9 @@ func (f *dataDirObserver) observe(ctx context.Context) dataDirState {
 // observeDataDir inspects the data directory, the marker files and postmaster.pid.
 func (s *Server) observeDataDir() dataDirState {
 	s.cloner.CleanUpAfterCrashOnce()
-	s.copier.CleanUpAfterCrashOnce()
+	if s.features.Copier != nil {
+		s.features.Copier.CleanUpAfterCrashOnce()
+	}
 	var seen dataDirState
 	seen.data, seen.dataProblem, seen.control = s.dir.State()
 	seen.problems = rewind.SourceLackedFileProblems(s.dir)

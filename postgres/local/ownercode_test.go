@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/testserver/ownercode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -58,8 +59,8 @@ func testOwnerCodeNeverRunsAsSuperuser(t *testing.T, major string) {
 		r.Observe(ctx)
 		r.ProbeSession(ctx)
 		r.sample()
-		r.Probe(ctx, postgres.ProbeOptions{Commit: r == a.rig, Login: true, Peers: peers, Rewind: true, NextStart: true})
-		r.Verify(ctx, postgres.VerifyOptions{Peers: peers})
+		r.Probe(ctx, feature.ProbeOptions{Commit: r == a.rig, Login: true, Peers: peers, Rewind: true, NextStart: true})
+		r.Verify(ctx, feature.VerifyOptions{Peers: peers})
 		_, err := r.Profile(ctx)
 		r.must(err)
 		_, err = r.Inspect(ctx)
@@ -73,7 +74,7 @@ func testOwnerCodeNeverRunsAsSuperuser(t *testing.T, major string) {
 	defer release()
 	pages, err := a.HotPages(prewarmCtx)
 	a.must(err)
-	_, err = b.LoadPages(prewarmCtx, pages, postgres.LoadOptions{Duration: time.Minute})
+	_, err = b.LoadPages(prewarmCtx, pages, feature.LoadOptions{Duration: time.Minute})
 	a.must(err)
 	release()
 	require.Empty(t, recorder.Take(), "the members")
@@ -90,7 +91,7 @@ func testOwnerCodeNeverRunsAsSuperuser(t *testing.T, major string) {
 	recovery := a.flush()
 	_, err = a.copier.FindDrop(ctx, a.repo, recovery, "postgres", "dropped", nil)
 	a.must(err)
-	_, err = a.create("test", backup.PurposeTest, recovery, backup.Target{})
+	_, err = a.create("test", feature.PurposeTest, recovery, backup.Target{})
 	a.must(err)
 	a.must(a.copier.DumpTables(ctx, "test", "postgres", []string{"t"}, new(bytes.Buffer)))
 	require.Empty(t, recorder.Take(), "the backup and the copies")
@@ -115,7 +116,7 @@ func testOwnerCodeNeverRunsAsSuperuser(t *testing.T, major string) {
 }
 
 // testUpgradeRunsNoOwnerCode covers pgregent's own statements. An extension in a schema that the owner controls is left to the operator.
-func testUpgradeRunsNoOwnerCode(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeRunsNoOwnerCode(t *testing.T, from string, target feature.UpgradeTarget) {
 	a := newRig(t, from, nil).primary()
 	recorder := a.plantOwnerCode()
 	a.sqlIn("postgres", `DROP SCHEMA trap CASCADE; CREATE SCHEMA extensions; CREATE EXTENSION pg_buffercache SCHEMA extensions;

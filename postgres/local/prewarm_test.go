@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -104,7 +105,7 @@ func testPrewarm(t *testing.T, major string) {
 		}
 		return float64(resident) / float64(len(hot))
 	}
-	options := postgres.LoadOptions{Duration: time.Minute}
+	options := feature.LoadOptions{Duration: time.Minute}
 	ctx, release := context.WithCancel(t.Context())
 	defer release()
 	pages, err = a.HotPages(ctx)
@@ -135,7 +136,7 @@ func testPrewarm(t *testing.T, major string) {
 		b.eventually("the standby has the lock", func() bool {
 			return b.sql("SELECT count(*) FROM pg_locks WHERE mode = 'AccessExclusiveLock'") == "1"
 		})
-		warmth, err := b.LoadPages(ctx, pages, postgres.LoadOptions{Duration: time.Minute, Throttled: true})
+		warmth, err := b.LoadPages(ctx, pages, feature.LoadOptions{Duration: time.Minute, Throttled: true})
 		require.NoError(t, err)
 		require.Positive(t, warmth.ResidentPages)
 		require.LessOrEqual(t, warmth.ResidentPages, int64(512))
@@ -181,7 +182,7 @@ func testPrewarm(t *testing.T, major string) {
 		b.eventually("replay is paused", func() bool { return b.sql("SELECT pg_get_wal_replay_pause_state()") == "paused" })
 		pages, err := a.HotPages(t.Context())
 		require.NoError(t, err)
-		_, err = b.LoadPages(t.Context(), pages, postgres.LoadOptions{})
+		_, err = b.LoadPages(t.Context(), pages, feature.LoadOptions{})
 		require.ErrorContains(t, err, "WAL replay")
 		b.sql("SELECT pg_wal_replay_resume()")
 	})

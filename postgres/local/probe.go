@@ -3,22 +3,25 @@ package local
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/probe"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 )
 
-// Probe implements postgres.Prober.
-func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []postgres.ProbeResult {
+// lockAwareProber adds what the Server knows about locks on the system catalogs to the probes of logins.
+type lockAwareProber struct {
+	*Server
+	prober feature.Prober
+}
+
+// Probe implements feature.Prober.
+func (s lockAwareProber) Probe(ctx context.Context, options feature.ProbeOptions) []feature.ProbeResult {
 	if lock, found := s.lockout.blockingLock(); found { // Each further login would only add a process that waits.
-		return []postgres.ProbeResult{blockedLoginResult(lock)}
+		return []feature.ProbeResult{blockedLoginResult(lock)}
 	}
-	conf := s.conf.LastApplied()
-	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
-	results := probe.Run(ctx, s.client, s.dir, s.conf.DryRunAppliedConfig, options)
+	results := s.prober.Probe(ctx, options)
 	// A lock on a system catalog can block logins although the status query works, because a login reads more catalogs.
 	// If no session could be opened, look for such a lock.
 	first := results[0]
-	hasNoSession := first.Kind == postgres.ProbeLogin && first.Target == "" && first.Outcome == postgres.ProbeFailed
+	hasNoSession := first.Kind == feature.ProbeLogin && first.Target == "" && first.Outcome == feature.ProbeFailed
 	if hasNoSession {
 		if lock, found := s.findCatalogLock(ctx, first.SQLState); found {
 			results[0] = blockedLoginResult(lock)
@@ -27,6 +30,6 @@ func (s *Server) Probe(ctx context.Context, options postgres.ProbeOptions) []pos
 	return results
 }
 
-func blockedLoginResult(lock catalogLock) postgres.ProbeResult {
-	return postgres.ProbeResult{Kind: postgres.ProbeLogin, Outcome: postgres.ProbeFailed, Error: lock.cause(), Remedy: lock.remedy()}
+func blockedLoginResult(lock catalogLock) feature.ProbeResult {
+	return feature.ProbeResult{Kind: feature.ProbeLogin, Outcome: feature.ProbeFailed, Error: lock.cause(), Remedy: lock.remedy()}
 }

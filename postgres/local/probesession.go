@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -27,8 +28,10 @@ const (
 	forkTimeout    = 2 * time.Second // limits the wait for the postmaster to accept a bare connection
 )
 
-// ProbeSession implements postgres.SessionProber.
-func (s *Server) ProbeSession(ctx context.Context) postgres.SessionResult {
+// sessionProber implements feature.SessionProber.
+type sessionProber struct{ *Server }
+
+func (s sessionProber) ProbeSession(ctx context.Context) feature.SessionResult {
 	// A login that waits for a lock ignores timeouts and the loss of its client, so repeated attempts would use up the
 	// connections.
 	if s.sessionWasBlocked.Load() {
@@ -38,7 +41,7 @@ func (s *Server) ProbeSession(ctx context.Context) postgres.SessionResult {
 	}
 	before := s.samplePostmaster(ctx)
 	result := s.explainSessionError(ctx, s.trySession(ctx), before)
-	s.sessionWasBlocked.Store(result.Outcome == postgres.SessionBlocked)
+	s.sessionWasBlocked.Store(result.Outcome == feature.SessionBlocked)
 	return result
 }
 
@@ -72,15 +75,15 @@ func (s *Server) trySession(ctx context.Context) error {
 
 // explainSessionError classifies the result of trySession. An error counts against the server only on evidence, because
 // a handover that does not help is one more outage.
-func (s *Server) explainSessionError(ctx context.Context, err error, before pgproc.ForkSample) postgres.SessionResult {
+func (s *Server) explainSessionError(ctx context.Context, err error, before pgproc.ForkSample) feature.SessionResult {
 	isDown := errors.Is(err, postgres.ErrNotRunning) || errors.Is(err, postgres.ErrStarting) || errors.Is(err, pgclient.ErrStopping)
 	switch {
 	case err == nil:
-		return postgres.SessionResult{Outcome: postgres.SessionPassed}
+		return feature.SessionResult{Outcome: feature.SessionPassed}
 	case isDown, ctx.Err() != nil:
-		return postgres.SessionResult{}
+		return feature.SessionResult{}
 	case errors.Is(err, errSessionNeedsFallback):
-		return postgres.SessionResult{Outcome: postgres.SessionFailed, Cause: err.Error(),
+		return feature.SessionResult{Outcome: feature.SessionFailed, Cause: err.Error(),
 			Remedy: "install the library that PostgreSQL's log names, or remove it from the setting"}
 	}
 	var server *pgconn.PgError
@@ -96,28 +99,28 @@ func (s *Server) explainSessionError(ctx context.Context, err error, before pgpr
 	remedy, isRejected := s.client.LoginRemedy(err)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return postgres.SessionResult{Outcome: postgres.SessionRejected, RestartCures: true,
+		return feature.SessionResult{Outcome: feature.SessionRejected, RestartCures: true,
 			Cause: "the server's Unix socket has been removed", Remedy: "run " + s.client.FormatMemberCommand("restart")}
 	case isRejected:
-		return postgres.SessionResult{Outcome: postgres.SessionRejected, Cause: pgclient.DescribeError(err), Remedy: remedy}
+		return feature.SessionResult{Outcome: feature.SessionRejected, Cause: pgclient.DescribeError(err), Remedy: remedy}
 	}
 	return sessionTimedOut
 }
 
 // sessionTimedOut has one cause for all errors of an overloaded server, because they change from one attempt to the next.
-var sessionTimedOut = postgres.SessionResult{Outcome: postgres.SessionBlocked, Cause: "the server does not start a session in time",
+var sessionTimedOut = feature.SessionResult{Outcome: feature.SessionBlocked, Cause: "the server does not start a session in time",
 	Remedy: "check the load of the machine and its storage, and how often applications connect"}
 
-func sessionBlockedBy(lock catalogLock) postgres.SessionResult {
-	return postgres.SessionResult{Outcome: postgres.SessionBlocked, Cause: lock.cause(), Remedy: lock.remedy()}
+func sessionBlockedBy(lock catalogLock) feature.SessionResult {
+	return feature.SessionResult{Outcome: feature.SessionBlocked, Cause: lock.cause(), Remedy: lock.remedy()}
 }
 
 // explainServerError classifies an error that the server has sent. Messages may be translated, and one SQLSTATE has many
 // causes, so some errors are recognized by the source file that raised them.
-func (s *Server) explainServerError(ctx context.Context, err error, server *pgconn.PgError) postgres.SessionResult {
+func (s *Server) explainServerError(ctx context.Context, err error, server *pgconn.PgError) feature.SessionResult {
 	const diskFull, insufficientPrivilege, invalidCatalogName = "53100", "42501", "3D000"
 	remedy, _ := s.client.LoginRemedy(err)
-	r := postgres.SessionResult{Outcome: postgres.SessionFailed, Cause: pgclient.DescribeError(err), Remedy: remedy}
+	r := feature.SessionResult{Outcome: feature.SessionFailed, Cause: pgclient.DescribeError(err), Remedy: remedy}
 	class := server.Code[:min(2, len(server.Code))]
 	isOutOfResources := class == "53" && server.Code != diskFull
 	isInterrupted := class == "57" || class == "40" || server.Code == lockNotAvailable
@@ -125,7 +128,7 @@ func (s *Server) explainServerError(ctx context.Context, err error, server *pgco
 	isFileUnreadable := server.Code == insufficientPrivilege && !pgclient.LacksPrivilege(err)
 	switch {
 	case isOutOfResources:
-		r.Outcome = postgres.SessionBlocked
+		r.Outcome = feature.SessionBlocked
 	case isInterrupted:
 		return sessionTimedOut
 	case slices.Contains([]string{"dsm_impl.c", "dsm.c", "dsa.c"}, server.File) && server.Code != diskFull:
@@ -137,7 +140,7 @@ func (s *Server) explainServerError(ctx context.Context, err error, server *pgco
 		r.Cause = "another minor release was installed under the running server, which cannot load its libraries"
 		r.Remedy = "a restart is urgent: run " + s.client.FormatMemberCommand("restart")
 	case !isSystemError && !isFileUnreadable:
-		r.Outcome = postgres.SessionRejected
+		r.Outcome = feature.SessionRejected
 	}
 	return r
 }
@@ -150,18 +153,18 @@ func (s *Server) hasOtherVersionInstalled(ctx context.Context) bool {
 
 // examinePostmaster finds out why a login got no error from the server, and reports whether the postmaster is at fault.
 // before was sampled before that login.
-func (s *Server) examinePostmaster(ctx context.Context, before pgproc.ForkSample) (_ postgres.SessionResult, isAtFault bool) {
+func (s *Server) examinePostmaster(ctx context.Context, before pgproc.ForkSample) (_ feature.SessionResult, isAtFault bool) {
 	refusal, err := s.requestFork(ctx)
 	if refusal != "" {
-		return postgres.SessionResult{Outcome: postgres.SessionFailed, Cause: refusal,
+		return feature.SessionResult{Outcome: feature.SessionFailed, Cause: refusal,
 			Remedy: "raise the limit on processes (TasksMax, ulimit -u), or free memory"}, true
 	}
 	// A login storm also makes connections time out, but the postmaster then creates processes all the time.
 	after := s.samplePostmaster(ctx)
 	if !os.IsTimeout(err) || !after.IsUnchangedSince(before) {
-		return postgres.SessionResult{}, false
+		return feature.SessionResult{}, false
 	}
-	r := postgres.SessionResult{Outcome: postgres.SessionFailed, RestartCures: true,
+	r := feature.SessionResult{Outcome: feature.SessionFailed, RestartCures: true,
 		Cause: "the postmaster hangs and accepts no connections", Remedy: "run " + s.client.FormatMemberCommand("restart")}
 	if after.IsSuspended {
 		r.Cause = "the postmaster is suspended by a signal or a debugger"

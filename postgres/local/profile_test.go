@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -27,35 +28,35 @@ func TestProfile(t *testing.T) {
 			b := newRig(t, major, nil).follow(a)
 			a.sql("CREATE EXTENSION citext SCHEMA public")
 			a.sql("CREATE TEXT SEARCH DICTIONARY public.words (TEMPLATE = simple, STOPWORDS = danish)")
-			newest := postgres.Dependency{Kind: postgres.DependsOnTextSearchFile, Name: "danish"}
+			newest := feature.Dependency{Kind: feature.DependsOnTextSearchFile, Name: "danish"}
 			if major != "16" { // The build that .ci/deps installs lacks ICU.
 				a.sql(`CREATE TABLE public.names (name text COLLATE "de-x-icu")`)
-				newest = postgres.Dependency{Kind: postgres.DependsOnCollations, Name: "icu"}
+				newest = feature.Dependency{Kind: feature.DependsOnCollations, Name: "icu"}
 			}
-			var standby postgres.Profile
+			var standby feature.Profile
 			b.eventually("the standby knows of the newest dependency", func() bool {
 				var err error
 				standby, err = b.Profile(t.Context())
 				b.must(err)
 				return slices.Contains(standby.Uses, newest)
 			})
-			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnExtension, Name: "citext"})
-			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnLibrary, Name: "citext"})
+			require.Contains(t, standby.Uses, feature.Dependency{Kind: feature.DependsOnExtension, Name: "citext"})
+			require.Contains(t, standby.Uses, feature.Dependency{Kind: feature.DependsOnLibrary, Name: "citext"})
 			require.Contains(t, standby.Libraries, "citext")
-			require.Contains(t, standby.Uses, postgres.Dependency{Kind: postgres.DependsOnTextSearchFile, Name: "danish"})
+			require.Contains(t, standby.Uses, feature.Dependency{Kind: feature.DependsOnTextSearchFile, Name: "danish"})
 			require.Contains(t, standby.TextSearchFiles, "danish.stop")
 			require.Empty(t, standby.MissingLocales)
 			require.Empty(t, standby.BrokenCommands)
 			require.NotContains(t, fmt.Sprint(standby), "swordfish")
 			require.Equal(t, "(hidden)", standby.Settings["ssl_passphrase_command"].Value)
-			require.Equal(t, postgres.EffectiveSetting{Value: "1h", Source: postgres.SettingFromAlterSystem, Altered: true},
+			require.Equal(t, feature.EffectiveSetting{Value: "1h", Source: feature.SettingFromAlterSystem, Altered: true},
 				standby.Settings["statement_timeout"], "the agent's session overrides it")
 
 			primary, err := a.Profile(t.Context())
 			a.must(err)
 			require.Equal(t, primary.HBA, standby.HBA)
 			for name, s := range standby.Settings {
-				if !s.PerMachine && s.Source != postgres.SettingFromCommandLine {
+				if !s.PerMachine && s.Source != feature.SettingFromCommandLine {
 					require.Equal(t, primary.Settings[name].Value, s.Value, name)
 				}
 			}

@@ -12,8 +12,14 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
+	"github.com/pgregent/pgregent/postgres/local/internal/copies"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
+	"github.com/pgregent/pgregent/postgres/local/internal/probe"
+	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -21,8 +27,35 @@ import (
 // rig is a server under test.
 type rig struct {
 	*Server
+	rigFeatures
 	t    *testing.T
 	proc *postgrestest.Server
+}
+
+// rigFeatures holds the features of a rig, so that a test can call their methods on the rig.
+type rigFeatures struct {
+	feature.AccessChecker
+	feature.SessionProber
+	feature.Prober
+	feature.Profiler
+	feature.Inspector
+	feature.Verifier
+	feature.Prewarmer
+	feature.Upgrader
+	feature.LostClusterRestorer
+	copier *copies.Copier
+}
+
+// allFeatures are those of the daemon. Their public packages import this one, so its tests cannot import them.
+var allFeatures = []Feature{component.AsFeature(copies.Attach), component.AsFeature(upgrade.Attach),
+	component.AsFeature(prewarm.Attach), component.AsFeature(probe.Attach)}
+
+// use makes s, which has all features, the server under test.
+func (r *rig) use(s *Server) {
+	f := feature.Of(s.Capabilities())
+	r.Server = s
+	r.rigFeatures = rigFeatures{f.Access, f.ProbeSessions, f.Probe, f.Profile, f.Inspect, f.Verify, f.Prewarm, f.Upgrade, f.LostCluster,
+		f.Copies.(*copies.Copier)}
 }
 
 // newRig opens a server with its own data directory. change, if not nil, modifies the configuration.
@@ -38,11 +71,12 @@ func newRig(t *testing.T, major string, change func(*Config)) *rig {
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := Open(cfg)
+	s, err := Open(cfg, allFeatures...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &rig{Server: s, t: t}
+	r := &rig{t: t}
+	r.use(s)
 	t.Cleanup(func() { s.Close() })
 	return r
 }

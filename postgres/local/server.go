@@ -1,7 +1,6 @@
 package local
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,21 +18,17 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
-	"github.com/pgregent/pgregent/postgres/local/internal/copies"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/indicators"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
-	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
-	"github.com/pgregent/pgregent/postgres/local/internal/upgrade"
-	"github.com/pgregent/pgregent/postgres/local/internal/verify"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -58,15 +53,11 @@ type Server struct {
 	remote       *remote.Inspector
 	wal          *pgwal.Files
 	slots        *slots.Manager
-	warmer       *prewarm.Warmer
 	archiver     *archive.Archiver
 	rewinder     *rewind.Rewinder
 	cloner       *clone.Cloner
 	bootstrapper *bootstrap.Bootstrapper
-	upgrader     *upgrade.Upgrader
-	verifier     *verify.Verifier
-	copier       *copies.Copier
-	indicators   *indicators.Sampler
+	features     component.Features // see attachFeatures
 
 	// isUnprepared reports that the data is from Initdb, and that PrepareCluster has yet to create its roles.
 	isUnprepared atomic.Bool
@@ -87,18 +78,21 @@ type Server struct {
 	replicaAddrs    []string          // addresses from which replicas stream
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
-	databaseScans     map[string]dependencyScan // used only by Profile, whose calls do not overlap
-	examiningCommands sync.Mutex                // held by findBrokenCommands
-
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
 }
 
 var _ postgres.Controller = (*Server)(nil)
 
-// Open validates the configuration and the PostgreSQL programs, and returns a Server. It changes nothing, and the data
-// directory may be missing. It runs "postgres --version" and returns within seconds. Errors name the Config field and
+// Feature is an optional part of a Server that failover does not need. The packages restore, upgrade, prewarm and probe in
+// this directory each provide one, so that a program links only those that it uses. Its argument is private to those packages.
+type Feature func(any)
+
+// Open validates the configuration and the PostgreSQL programs, and returns a Server with the given features. It changes
+// nothing, and the data directory may be missing.
+//
+// It runs "postgres --version" and returns within seconds. Errors name the Config field and
 // the remedy. On systems other than Linux, the error matches [errors.ErrUnsupported].
-func Open(cfg Config) (*Server, error) {
+func Open(cfg Config, features ...Feature) (*Server, error) {
 	if !osproc.Supported {
 		return nil, fmt.Errorf("local: manage a PostgreSQL server: %w", osproc.ErrUnsupported)
 	}
@@ -117,13 +111,19 @@ func Open(cfg Config) (*Server, error) {
 	if err := s.dir.CheckStateFormat(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	if err := s.upgrader.LoadStateAndPrograms(cfg.BinDir, cfg.BinNames); err != nil {
+	// An upgrade decides which programs apply, also if it was made by a program that had that feature and this one has not.
+	upgrade, err := s.dir.ReadUpgradeRecord()
+	if err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
-	if err := s.checkDataDir(); err != nil {
+	if err := s.programs.LocateCurrent(s.dir, upgrade, cfg.BinDir, cfg.BinNames); err != nil {
+		return nil, fmt.Errorf("local: %w", err)
+	}
+	if err := s.checkDataDir(upgrade); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	s.dataDirObserver.installed = newInstalledVersionCache(s.programs)
+	s.attachFeatures(features, upgrade)
 	return s, nil
 }
 
@@ -131,7 +131,9 @@ func Open(cfg Config) (*Server, error) {
 // be called more than once.
 func (s *Server) Close() error {
 	s.observer.close()
-	s.copier.Close()
+	if s.features.Copier != nil {
+		s.features.Copier.Close()
+	}
 	s.wal.AwaitFlushPositionSaved()
 	return nil
 }
@@ -139,28 +141,13 @@ func (s *Server) Close() error {
 // Capabilities implements postgres.Controller. A Server has all of them.
 func (s *Server) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(s)
-	caps.Prewarm = s
 	caps.WALTail = s
 	caps.TransferWAL = s
-	caps.Profile = s
-	caps.Probe = s
-	caps.ProbeSessions = s
-	caps.Access = s
 	caps.WatchExits = s
-	caps.Upgrade = s
 	caps.StandbySignal = s
-	caps.Copies = s.copier
-	caps.Replace = replacer{s.copier, s.archiver}
+	caps.Features = s.features.Capabilities
 	return caps
 }
-
-// CheckHBA implements postgres.AccessChecker.
-func (s *Server) CheckHBA(lines, memberHosts []string) error {
-	return s.conf.CheckHBA(lines, memberHosts)
-}
-
-// ReadHBA implements postgres.AccessChecker.
-func (s *Server) ReadHBA(ctx context.Context) ([]string, error) { return s.conf.ReadHBA(ctx) }
 
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {
@@ -170,7 +157,7 @@ func (s *Server) Paths() postgres.Paths {
 }
 
 // checkDataDir rejects a data directory of another major version or another owner.
-func (s *Server) checkDataDir() error {
+func (s *Server) checkDataDir(upgrade datadir.UpgradeRecord) error {
 	info, err := os.Stat(s.cfg.DataDir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -192,7 +179,7 @@ func (s *Server) checkDataDir() error {
 	if err != nil {
 		return fmt.Errorf("DataDir: %w", err)
 	}
-	if major != s.programs.Major() && !s.upgrader.MayHaveOldVersionData() {
+	if major != s.programs.Major() && !s.dir.MayHaveOldVersionData(upgrade) {
 		return fmt.Errorf("DataDir %s was initialized by PostgreSQL %d, but BinDir has PostgreSQL %d: "+
 			"set BinDir to the binaries of version %d", s.cfg.DataDir, major, s.programs.Major(), major)
 	}

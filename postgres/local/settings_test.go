@@ -46,9 +46,9 @@ func (r *rig) restart(s postgres.Settings) {
 	r.t.Helper()
 	r.proc.Kill()
 	r.Server.Close()
-	again, err := Open(r.cfg)
+	again, err := Open(r.cfg, allFeatures...)
 	r.must(err)
-	r.Server = again
+	r.use(again)
 	r.t.Cleanup(func() { again.Close() })
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 }

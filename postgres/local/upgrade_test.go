@@ -22,6 +22,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -37,7 +38,7 @@ func TestUpgrade(t *testing.T) {
 		name     string
 		from, to string
 		long     bool
-		run      func(t *testing.T, from string, target postgres.UpgradeTarget)
+		run      func(t *testing.T, from string, target feature.UpgradeTarget)
 	}{
 		{"cluster", "15", "17", false, testUpgradeCluster},
 		{"logical", "15", "17", true, testUpgradeLogicalReplication},
@@ -66,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		t.Run(c.name+"-"+c.from+"-"+c.to, func(t *testing.T) {
 			major, _ := strconv.Atoi(c.to)
-			c.run(t, c.from, postgres.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, c.to)})
+			c.run(t, c.from, feature.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, c.to)})
 		})
 	}
 }
@@ -104,10 +105,10 @@ func (r *rig) amcheck() {
 func (r *rig) reopen() {
 	r.t.Helper()
 	r.must(r.Close())
-	s, err := Open(r.cfg)
+	s, err := Open(r.cfg, allFeatures...)
 	r.must(err)
 	r.t.Cleanup(func() { s.Close() })
-	r.Server = s
+	r.use(s)
 }
 
 // stopLikeGuard shuts the server down cleanly and leaves standby.signal.
@@ -117,10 +118,12 @@ func (r *rig) stopLikeGuard() {
 	r.must(r.dir.SetStandbySignal(true))
 }
 
-func (r *rig) upgradePhase() postgres.UpgradePhase { return r.Observe(r.t.Context()).Upgrade.Phase }
+func (r *rig) upgradePhase() feature.UpgradePhase {
+	return feature.StatusOf(r.Observe(r.t.Context())).Upgrade.Phase
+}
 
 // upgradeAlone upgrades a primary that has no standbys, and starts it again.
-func (r *rig) upgradeAlone(target postgres.UpgradeTarget, s postgres.Settings) {
+func (r *rig) upgradeAlone(target feature.UpgradeTarget, s postgres.Settings) {
 	r.t.Helper()
 	r.must(r.PrepareUpgrade(r.t.Context(), upgradeID, target))
 	r.stopLikeGuard()
@@ -164,7 +167,7 @@ func namesIn(t *testing.T, dir string) (names []string) {
 
 // testUpgradeCluster upgrades a primary and a standby that have a tablespace and separate WAL directories, after a
 // first attempt that is rolled back at the last moment.
-func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeCluster(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	walA, walB := filepath.Join(t.TempDir(), "wal"), filepath.Join(t.TempDir(), "wal")
 	spaceA, spaceB := t.TempDir(), filepath.Join(t.TempDir(), "space")
@@ -210,7 +213,7 @@ func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget
 	require.NoError(t, err)
 	require.NotEqual(t, oldID, result.SystemID)
 	a.must(a.CommitUpgrade(ctx, upgradeID))
-	require.ErrorIs(t, a.RollBackUpgrade(ctx), postgres.ErrUpgradeCommitted)
+	require.ErrorIs(t, a.RollBackUpgrade(ctx), feature.ErrUpgradeCommitted)
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	require.Equal(t, want, a.upgradeDigest())
 	require.Equal(t, "7MB", a.sql("SHOW work_mem"))
@@ -223,7 +226,7 @@ func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget
 	b.stopLikeGuard()
 	stream := a.upgradeStream()
 	require.Error(t, b.RelinkStandby(ctx, upgradeID, bytes.NewReader(stream[:len(stream)-1])))
-	require.Equal(t, postgres.UpgradePrepared, b.upgradePhase())
+	require.Equal(t, feature.UpgradePrepared, b.upgradePhase())
 	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(stream)))
 	b.must(b.CommitUpgrade(ctx, upgradeID))
 	b.reopen()
@@ -243,7 +246,7 @@ func testUpgradeCluster(t *testing.T, from string, target postgres.UpgradeTarget
 	for r, dirs := range map[*rig][2]string{a: {walA, spaceA}, b: {walB, spaceB}} {
 		require.Len(t, namesIn(t, dirs[1]), 1, "pg_rewind would write through the old links")
 		r.must(r.RemoveOldVersion(ctx))
-		require.Equal(t, postgres.UpgradeNone, r.upgradePhase())
+		require.Equal(t, feature.UpgradeNone, r.upgradePhase())
 		require.Empty(t, r.upgradeLeftovers())
 		require.True(t, fsutil.SameFile(r.dir.Join("pg_wal"), dirs[0]))
 		require.Equal(t, []string{"wal"}, namesIn(t, filepath.Dir(dirs[0])))
@@ -279,7 +282,7 @@ func newLogicalPrimary(t *testing.T, major string) *rig {
 
 // testUpgradeLogicalReplication upgrades a server that subscribes to another, publishes to it, and has an idle slot.
 // The tables have no keys, so a change that is applied twice shows.
-func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeLogicalReplication(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a, peer := newLogicalPrimary(t, from), newLogicalPrimary(t, from)
 	for _, r := range []*rig{a, peer} {
@@ -333,7 +336,7 @@ func testUpgradeLogicalReplication(t *testing.T, from string, target postgres.Up
 
 // testUpgradeKeepsFailoverSlot promotes a standby right after the upgrade. Slot synchronization is off, so the standby can
 // have the slot only from the stream.
-func testUpgradeKeepsFailoverSlot(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeKeepsFailoverSlot(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a, b := newLogicalPrimary(t, from), newRig(t, from, nil)
 	b.must(b.Clone(ctx, a.source(), nil))
@@ -367,7 +370,7 @@ func testUpgradeKeepsFailoverSlot(t *testing.T, from string, target postgres.Upg
 }
 
 // testUpgradeRefusesPendingChanges checks that a consumer that is away during the upgrade loses nothing.
-func testUpgradeRefusesPendingChanges(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeRefusesPendingChanges(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a := newLogicalPrimary(t, from)
 	a.sql("CREATE TABLE public.t (n int)")
@@ -390,7 +393,7 @@ func testUpgradeRefusesPendingChanges(t *testing.T, from string, target postgres
 
 // testUpgradeOutcomeIsPredicted checks that the preflight check agrees with the real run. Between some minor releases
 // of these versions, pg_upgrade passes its own checks and then fails to restore the schema.
-func testUpgradeOutcomeIsPredicted(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeOutcomeIsPredicted(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a := newRig(t, from, nil).primary()
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS n")
@@ -406,21 +409,21 @@ func testUpgradeOutcomeIsPredicted(t *testing.T, from string, target postgres.Up
 	require.Equal(t, "1", a.sql("SELECT n FROM public.t"))
 }
 
-func testUpgradeBlockers(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeBlockers(t *testing.T, from string, target feature.UpgradeTarget) {
 	a := newRig(t, from, nil).primary()
 	s := a.settings()
 	s.Parameters["max_prepared_transactions"] = "2"
 	a.stopLikeGuard()
 	a.start(postgres.RolePrimary, s, postgres.Upstream{})
-	blockers := func(target postgres.UpgradeTarget) string {
+	blockers := func(target feature.UpgradeTarget) string {
 		check, err := a.CheckUpgrade(t.Context(), target)
 		require.NoError(t, err)
 		require.Empty(t, a.upgradeLeftovers())
 		t.Log(check.Blockers)
 		return strings.Join(check.Blockers, "\n")
 	}
-	require.Contains(t, blockers(postgres.UpgradeTarget{Major: a.programs.Major()}), "already runs")
-	require.Contains(t, blockers(postgres.UpgradeTarget{Major: target.Major, BinDir: a.cfg.BinDir}), "contains PostgreSQL "+from)
+	require.Contains(t, blockers(feature.UpgradeTarget{Major: a.programs.Major()}), "already runs")
+	require.Contains(t, blockers(feature.UpgradeTarget{Major: target.Major, BinDir: a.cfg.BinDir}), "contains PostgreSQL "+from)
 	for _, c := range []struct{ cause, remedy, want string }{
 		{"CREATE DATABASE closed ALLOW_CONNECTIONS false", "DROP DATABASE closed", "database closed"},
 		{"ALTER SYSTEM SET old_snapshot_threshold = 60", "ALTER SYSTEM RESET ALL", "old_snapshot_threshold"},
@@ -438,7 +441,7 @@ func testUpgradeBlockers(t *testing.T, from string, target postgres.UpgradeTarge
 }
 
 // testUpgradeUnusualCluster checks that neither the dry run nor the upgrade trips over a valid but unusual cluster.
-func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeUnusualCluster(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a := newRig(t, from, func(c *Config) {
 		parent := t.TempDir()
@@ -475,7 +478,7 @@ func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.Upgrad
 	require.True(t, fsutil.SameFile(moved, a.cfg.DataDir))
 	require.Equal(t, fs.FileMode(0o640), a.dir.FileMode())
 
-	checkpoint := a.Observe(ctx).Upgrade.Result.Checkpoint
+	checkpoint := feature.StatusOf(a.Observe(ctx)).Upgrade.Result.Checkpoint
 	b.until("the shutdown checkpoint is replayed", func(st postgres.Status) bool { return st.Replayed > checkpoint.LSN })
 	b.stopLikeGuard()
 	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())))
@@ -485,7 +488,7 @@ func testUpgradeUnusualCluster(t *testing.T, from string, target postgres.Upgrad
 }
 
 // testUpgradeWithLoginTrigger checks that the sessions of pg_upgrade write no rows, which relinked standbys would lack.
-func testUpgradeWithLoginTrigger(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeWithLoginTrigger(t *testing.T, from string, target feature.UpgradeTarget) {
 	a := newRig(t, from, nil).primary()
 	a.sqlIn("postgres", `CREATE TABLE logins (n int);
 		CREATE FUNCTION count_login() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.logins VALUES (1); END';
@@ -503,7 +506,7 @@ func testUpgradeWithLoginTrigger(t *testing.T, from string, target postgres.Upgr
 
 // testUpgradeInterrupted kills pg_upgrade at several points, as the death of the agent does, and rolls back in a new
 // agent. pg_upgrade's servers survive such a kill.
-func testUpgradeInterrupted(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeInterrupted(t *testing.T, from string, target feature.UpgradeTarget) {
 	a := newRig(t, from, nil).primary()
 	a.sql("CREATE TABLE public.t AS SELECT generate_series(1, 1000) AS n")
 	old, staged := a.cfg.DataDir+".pg"+from, a.cfg.DataDir+".upgrade/new"
@@ -535,7 +538,7 @@ func testUpgradeInterrupted(t *testing.T, from string, target postgres.UpgradeTa
 }
 
 // testUpgradeStandbyBehind checks that a standby that has missed a commit is not relinked, and can be cloned instead.
-func testUpgradeStandbyBehind(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeStandbyBehind(t *testing.T, from string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a := newRig(t, from, nil).primary()
 	spaceA, spaceB := t.TempDir(), filepath.Join(t.TempDir(), "space")
@@ -546,7 +549,7 @@ func testUpgradeStandbyBehind(t *testing.T, from string, target postgres.Upgrade
 	b.stopLikeGuard()
 	a.sql("INSERT INTO public.t VALUES (1)")
 	a.upgradeAlone(target, a.settings())
-	require.ErrorIs(t, b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())), postgres.ErrNotAtCheckpoint)
+	require.ErrorIs(t, b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())), feature.ErrNotAtCheckpoint)
 
 	b.must(b.UpgradeByClone(ctx, upgradeID, target))
 	b.reopen()
@@ -559,7 +562,7 @@ func testUpgradeStandbyBehind(t *testing.T, from string, target postgres.Upgrade
 
 // testUpgradeWithBackRest checks archiving after a rollback, and a backup and restore after the upgrade. A release of
 // pgBackRest that predates the new version must block the upgrade instead.
-func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarget) {
+func testUpgradeWithBackRest(t *testing.T, _ string, target feature.UpgradeTarget) {
 	ctx := t.Context()
 	a, repo := archived(t)
 	settings := repo.settings(a.settings())
@@ -599,10 +602,10 @@ func testUpgradeWithBackRest(t *testing.T, _ string, target postgres.UpgradeTarg
 
 // testUpgradeOfUpgradedCluster checks a cluster whose oldest transaction ID precedes that of a new cluster of its version,
 // because it was created by an earlier one.
-func testUpgradeOfUpgradedCluster(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeOfUpgradedCluster(t *testing.T, from string, target feature.UpgradeTarget) {
 	r := newRig(t, "15", nil).primary()
 	major, _ := strconv.Atoi(from)
-	r.upgradeAlone(postgres.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, from)}, r.settings())
+	r.upgradeAlone(feature.UpgradeTarget{Major: major, BinDir: postgrestest.BinDir(t, from)}, r.settings())
 	r.must(r.RemoveOldVersion(t.Context()))
 	check, err := r.CheckUpgrade(t.Context(), target)
 	require.NoError(t, err)

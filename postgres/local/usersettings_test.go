@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -38,7 +39,7 @@ func TestRewindAndCloneIgnoreUserSettings(t *testing.T) {
 	c.must(c.Clone(t.Context(), b.source(), nil))
 }
 
-func testUpgradeIgnoresUserSettings(t *testing.T, from string, target postgres.UpgradeTarget) {
+func testUpgradeIgnoresUserSettings(t *testing.T, from string, target feature.UpgradeTarget) {
 	a := newRig(t, from, nil).primary()
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
 	a.restrictSessions()

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -92,7 +93,7 @@ func TestAlerts(t *testing.T) {
 		{"trouble on one member", nil, func(c *testCluster) {
 			c.advance(time.Minute)
 			c.replica().fake.UpdateState(func(s *fakepg.FakeState) {
-				s.Indicators = &postgres.Indicators{Connections: 95, ConnectionLimit: 97, ChecksumFailedAt: time.Now()}
+				s.Indicators = &feature.Indicators{Connections: 95, ConnectionLimit: 97, ChecksumFailedAt: time.Now()}
 				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Inodes: 1e6, FreeInodes: 1e4}}
 			})
 			c.advance(7 * time.Minute)

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -77,7 +78,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			fake.UpdateState(func(s *fakepg.FakeState) {
 				s.StartupDelay = time.Second
 				s.Disks = []postgres.Disk{{Name: "data", Free: 60e9, Size: 100e9, Need: 32e6}}
-				s.Indicators = &postgres.Indicators{ConnectionLimit: 97}
+				s.Indicators = &feature.Indicators{ConnectionLimit: 97}
 			})
 			n := &node{fake: fake, guard: &guard{Guard: fencetest.New(fake, clock, "guard of "+name)},
 				store: server.Open("/service/orders"), done: make(chan error, 1)}
@@ -193,9 +194,9 @@ func (c *testCluster) lose(n *node) {
 func (c *testCluster) sampleTrouble() {
 	for _, n := range c.nodes {
 		n.fake.UpdateState(func(s *fakepg.FakeState) {
-			s.Indicators = &postgres.Indicators{ConnectionLimit: 97, XIDAge: postgres.FreezeAge{Age: 2e9}, AutovacuumDisabledBy: "autovacuum",
-				StaleCollations: []postgres.StaleCollation{{Database: "shop"}}, Sequences: []postgres.SequenceUsage{{Used: 0.9}},
-				Subscriptions: []postgres.Subscription{{Name: "orders", SynchronousCommit: "off"}}}
+			s.Indicators = &feature.Indicators{ConnectionLimit: 97, XIDAge: feature.FreezeAge{Age: 2e9}, AutovacuumDisabledBy: "autovacuum",
+				StaleCollations: []feature.StaleCollation{{Database: "shop"}}, Sequences: []feature.SequenceUsage{{Used: 0.9}},
+				Subscriptions: []feature.Subscription{{Name: "orders", SynchronousCommit: "off"}}}
 		})
 	}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/ha/rest"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestMain(m *testing.M) {
@@ -59,11 +58,7 @@ func (c *client) as(user string) *client {
 }
 
 func handlerOptions() rest.Options {
-	o := rest.Options{
-		ProtectReads: true,
-		Verify:       func(context.Context, postgres.VerifyOptions) postgres.Verification { return postgres.Verification{} },
-		Inspect:      func(context.Context) (postgres.Inspection, error) { return postgres.Inspection{}, nil },
-	}
+	o := rest.Options{ProtectReads: true}
 	for _, role := range []rest.Role{rest.RoleRead, rest.RoleOperator, rest.RoleAdmin} {
 		o.Credentials = append(o.Credentials, rest.Credential{Name: role.String(), Password: password, Role: role})
 	}

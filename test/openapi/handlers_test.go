@@ -1,6 +1,7 @@
 package openapi_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -16,6 +17,9 @@ import (
 
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 func withClient(t *testing.T, test func(*client)) {
@@ -170,8 +174,22 @@ func callAsMember(c *client) {
 	}
 }
 
+// fakeChecks stands in for the features that a simulated server lacks.
+type fakeChecks struct{ feature.Verifier }
+
+func (fakeChecks) Verify(context.Context, feature.VerifyOptions) postgres.Verification {
+	return postgres.Verification{}
+}
+
+func (fakeChecks) Inspect(context.Context) (feature.Inspection, error) {
+	return feature.Inspection{}, nil
+}
+
 func restartMembers(c *client) {
-	c.expect(200, "pg2", "POST /verify", `{"checkpoint_only": true, "max_rate": 10}`)
+	faked := *c
+	faked.services = &rest.Services{Inspector: fakeChecks{}, Verifier: fakeChecks{}}
+	faked.expect(200, "pg2", "POST /verify", `{"checkpoint_only": true, "max_rate": 10}`)
+	faked.expect(200, "pg2", "GET /diagnostics", "")
 	c.expect(200, "pg2", "POST /restart", "")
 	c.expect(503, "pg2", "POST /restart", `{"role": "primary"}`)
 	c.expect(503, "pg1", "POST /reinitialize", "")

@@ -10,12 +10,14 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/backups"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/postgres/local/restore"
 )
 
 // planRestore checks that this machine can restore the cluster up to Target. It changes nothing.
@@ -50,7 +52,7 @@ func (s *planRestore) run(ctx context.Context, r stepEnv) error {
 		return err
 	}
 	defer func() { _ = scanner.Close() }()
-	if s.LostCluster, err = backups.PlanLostCluster(ctx, r.repo, scanner.Capabilities().Copies, manifest, s.Target); err != nil {
+	if s.LostCluster, err = backups.PlanLostCluster(ctx, r.repo, feature.Of(scanner.Capabilities()).Copies, manifest, s.Target); err != nil {
 		return err
 	}
 	if err := r.repo.CheckBlockIncremental(); err != nil && s.Recovery.Backup.BlockIncremental {
@@ -82,19 +84,19 @@ func (r stepEnv) checkRoom(ctx context.Context, pg installation, plan backups.Lo
 	if err != nil {
 		return err
 	}
-	return server.CheckLostCluster(ctx, lost)
+	return feature.Of(server.Capabilities()).LostCluster.CheckLostCluster(ctx, lost)
 }
 
 // openUnusedServer returns a controller for a server that is never started.
 func (r stepEnv) openUnusedServer(pg installation, dataDir string) (*local.Server, error) {
 	nobody := local.Credentials{Username: "unused", NoPassword: true}
 	return local.Open(local.Config{Name: "init", Scope: "init", DataDir: dataDir, StateDir: filepath.Join(r.tempDir, "state"),
-		BinDir: pg.binDir, Listen: "127.0.0.1", Superuser: nobody, Replication: nobody})
+		BinDir: pg.binDir, Listen: "127.0.0.1", Superuser: nobody, Replication: nobody}, restore.Feature())
 }
 
-func (r stepEnv) describeLostCluster(ctx context.Context, plan backups.LostCluster) (local.LostCluster, error) {
+func (r stepEnv) describeLostCluster(ctx context.Context, plan backups.LostCluster) (feature.LostCluster, error) {
 	commands, err := r.tool.Install(ctx, r.location)
-	return local.LostCluster{Method: postgres.Method(commands.Clone), Repository: r.repo,
+	return feature.LostCluster{Method: postgres.Method(commands.Clone), Repository: r.repo,
 		Recovery: plan.Recovery, Timeline: plan.FreeTimeline}, err
 }
 
@@ -107,7 +109,7 @@ type restoreData struct {
 	StartsOver     bool
 	OriginalIsGone bool
 
-	Result local.RestoredCluster
+	Result feature.RestoredCluster
 	// OriginalIsAlive reports that the repository contradicts OriginalIsGone.
 	OriginalIsAlive bool
 }
@@ -123,7 +125,7 @@ func (s *restoreData) run(ctx context.Context, r stepEnv) error {
 			return err
 		}
 	}
-	server, err := local.Open(c.PostgreSQL)
+	server, err := local.Open(c.PostgreSQL, restore.Feature())
 	if err != nil {
 		return err
 	}
@@ -153,10 +155,10 @@ func (s *restoreData) restore(ctx context.Context, r stepEnv, server *local.Serv
 		lost.Timeline += timelineMargin
 	}
 	for {
-		if s.Result, err = server.RestoreLostCluster(ctx, lost, r.progressPrinter()); !errors.Is(err, backup.ErrDamaged) {
+		if s.Result, err = feature.Of(server.Capabilities()).LostCluster.RestoreLostCluster(ctx, lost, r.progressPrinter()); !errors.Is(err, backup.ErrDamaged) {
 			return err
 		}
-		if planErr := s.Plan.AvoidBackup(ctx, r.repo, server.Capabilities().Copies); planErr != nil {
+		if planErr := s.Plan.AvoidBackup(ctx, r.repo, feature.Of(server.Capabilities()).Copies); planErr != nil {
 			return fmt.Errorf("%w\nNo other backup can replace it: %w", err, planErr)
 		}
 		lost.Recovery = s.Plan.Recovery

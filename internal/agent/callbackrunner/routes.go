@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -30,11 +30,11 @@ type routeCheck struct {
 
 // CheckRoutes calls the CheckRoute functions of the callbacks concurrently, and returns their results in the order of the
 // callbacks. It returns shortly after routeTimeout even if one hangs.
-func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []postgres.ProbeResult {
+func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []feature.ProbeResult {
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout+routeGrace)
 	defer cancel()
 	workers := slices.DeleteFunc(slices.Clone(r.workers), func(w *worker) bool { return w.CheckRoute == nil || w.handlesReloads })
-	routes := make([]postgres.ProbeResult, len(workers))
+	routes := make([]feature.ProbeResult, len(workers))
 	var wg sync.WaitGroup
 	for i, w := range workers {
 		wg.Go(func() {
@@ -73,14 +73,14 @@ func (r *Runner) startRouteCheck(w *worker, p callbacks.Primary) *routeCheck {
 	return check
 }
 
-func routeResult(name string, err error) postgres.ProbeResult {
-	route := postgres.ProbeResult{Kind: api.ProbeRoute, Target: name, Outcome: postgres.ProbePassed}
+func routeResult(name string, err error) feature.ProbeResult {
+	route := feature.ProbeResult{Kind: api.ProbeRoute, Target: name, Outcome: feature.ProbePassed}
 	if err == nil {
 		return route
 	}
-	route.Outcome = postgres.ProbeFailed
+	route.Outcome = feature.ProbeFailed
 	if errors.Is(err, callbacks.ErrRouteUnverified) {
-		route.Outcome = postgres.ProbeSkipped
+		route.Outcome = feature.ProbeSkipped
 	}
 	route.Error = redact.URLs(fmt.Sprint(err)) // fmt recovers from a panic in the user's Error method.
 	route.Remedy = "follow the advice in the cause, or read the log of that system"

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -125,12 +126,18 @@ func (s *Server) ExitCause() string {
 }
 
 // Subscriptions returns the enabled subscriptions according to the last sample of the indicators.
-func (s *Server) Subscriptions() []postgres.Subscription {
-	if s.Indicators == nil {
-		return nil
+func (s *Server) Subscriptions() []feature.Subscription {
+	if indicators := feature.StatusOf(s.Status).Indicators; indicators != nil {
+		return indicators.Subscriptions
 	}
-	return s.Indicators.Subscriptions
+	return nil
 }
+
+// Upgrade returns the state of a major upgrade on this member.
+func (s *Server) Upgrade() feature.UpgradeState { return feature.StatusOf(s.Status).Upgrade }
+
+// Replacement returns the state of a restore in place on this member.
+func (s *Server) Replacement() feature.Replacement { return feature.StatusOf(s.Status).Replacement }
 
 // IsDownAfterCrash reports whether PostgreSQL is down after a crash.
 func (s *Server) IsDownAfterCrash() bool {
@@ -384,10 +391,11 @@ func (s *Server) UseLatestObservation(ctx context.Context, asked time.Duration, 
 	fresh := content() || !hung && s.host.Await(ctx, cycleObservationWait, content) || ctx.Err() != nil
 	s.Status, s.observedAt = l.lastStatus, l.lastStartedAt
 	if stale := l.interval + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
+		features := feature.StatusOf(l.lastStatus)
+		features.Indicators = nil
 		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
-			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete, Upgrade: l.lastStatus.Upgrade,
-			Replacement: l.lastStatus.Replacement,
-			Err:         errors.New("PostgreSQL has not responded for " + stale.String())}
+			Control: l.lastStatus.Control, Incomplete: l.lastStatus.Incomplete, Features: features,
+			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
 	return l.lastSeq
 }

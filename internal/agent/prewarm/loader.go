@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -79,7 +80,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	defer cancel()
 	l.cancel = cancel
 	postmasterStart := l.server.PostmasterStart
-	warmth, err := l.postgres.LoadPages(ctx, q.Pages, postgres.LoadOptions{
+	warmth, err := l.postgres.LoadPages(ctx, q.Pages, feature.LoadOptions{
 		Duration:  time.Duration(loadTimeFraction * seconds * float64(time.Second)),
 		Throttled: q.Throttled,
 	})

@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -28,7 +28,7 @@ type Restorer interface {
 	// Request returns the restore that the protected settings authorize. It does not block.
 	Request() planned.RestoreRequest
 
-	Stage(ctx context.Context, id string, progress func(string)) (backup.Copy, error)
+	Stage(ctx context.Context, id string, progress func(string)) (feature.Copy, error)
 	Fork(ctx context.Context, id string, used wal.Timeline) error
 	Join(ctx context.Context, id string) error
 	Flush(ctx context.Context) error
@@ -102,7 +102,7 @@ func (m *Member) Observe() {
 func (m *Member) View(now time.Duration) planned.Restore {
 	v := planned.Restore{Busy: m.tasks > 0}
 	if m.restorer != nil {
-		local := m.server.Replacement
+		local := m.server.Replacement()
 		v.Request, v.Phase, v.ID = m.restorer.Request(), planned.RestorePhase(local.Phase), local.ID
 		v.Fork = ancestry.LatestRestore(ancestry.PromotionsIn(local.History))
 	}
@@ -123,14 +123,14 @@ func (m *Member) View(now time.Duration) planned.Restore {
 
 // Progress returns this member's part in the restore, for its member key.
 func (m *Member) Progress() cluster.MemberRestore {
-	r, local := m.store.Restore, m.server.Replacement
+	r, local := m.store.Restore, m.server.Replacement()
 	p := cluster.MemberRestore{ID: r.ID}
 	switch {
 	case !r.Active():
 		return cluster.MemberRestore{}
-	case local.ID == r.ID && local.Phase == backup.ReplacementInstalled:
+	case local.ID == r.ID && local.Phase == feature.ReplacementInstalled:
 		p.State = cluster.MemberInstalled
-	case local.ID == r.ID && local.Phase != backup.ReplacementStaged:
+	case local.ID == r.ID && local.Phase != feature.ReplacementStaged:
 		p.State = cluster.MemberForked
 	case m.outcome.ID == r.ID:
 		return m.outcome
@@ -171,7 +171,7 @@ func (m *Member) StartJob(ctx context.Context, a planned.StartRestoreJob, checkp
 	})
 }
 
-func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration, used wal.Timeline) (staged backup.Copy, err error) {
+func (m *Member) run(ctx context.Context, j *job, checkpointLimit time.Duration, used wal.Timeline) (staged feature.Copy, err error) {
 	kind, id := j.Kind, j.ID
 	if kind == planned.JobFlush {
 		if err := m.server.CheckpointUntilShort(ctx, checkpointLimit, func(string) {}); err != nil {
@@ -209,7 +209,7 @@ func (m *Member) call(f func(Restorer) error) error {
 // maxDetailLength limits the size of an error in the member key, in bytes.
 const maxDetailLength = 1000
 
-func (m *Member) endJob(j *job, staged backup.Copy, err error) {
+func (m *Member) endJob(j *job, staged feature.Copy, err error) {
 	j.Running, j.endedAt = false, m.host.Now()
 	switch {
 	case err != nil:
@@ -257,6 +257,6 @@ func (m *Member) KeepBranch(ctx context.Context) error {
 
 // Install is the method of Restorer, for the local copy.
 func (m *Member) Install(ctx context.Context) error {
-	id := m.server.Replacement.ID
+	id := m.server.Replacement().ID
 	return m.call(func(r Restorer) error { return r.Install(ctx, id) })
 }

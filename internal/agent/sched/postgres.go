@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -18,11 +19,13 @@ type Postgres struct {
 	host       Host
 	controller postgres.Controller
 	caps       postgres.Capabilities
+	features   feature.Capabilities
 }
 
 // NewPostgres returns the adapter for c.
 func NewPostgres(h Host, c postgres.Controller) *Postgres {
-	return &Postgres{host: h, controller: c, caps: c.Capabilities()}
+	caps := c.Capabilities()
+	return &Postgres{host: h, controller: c, caps: caps, features: feature.Of(caps)}
 }
 
 func missingCapabilityError(capability string) error {
@@ -201,20 +204,20 @@ func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
 }
 
-// Profile yields the host while it calls [postgres.Profiler.Profile].
-func (p *Postgres) Profile(ctx context.Context) (postgres.Profile, error) {
-	if p.caps.Profile == nil {
-		return postgres.Profile{}, missingCapabilityError("Profile")
+// Profile yields the host while it calls [feature.Profiler.Profile].
+func (p *Postgres) Profile(ctx context.Context) (feature.Profile, error) {
+	if p.features.Profile == nil {
+		return feature.Profile{}, missingCapabilityError("Profile")
 	}
-	return Call(p.host, func() (postgres.Profile, error) { return p.caps.Profile.Profile(ctx) })
+	return Call(p.host, func() (feature.Profile, error) { return p.features.Profile.Profile(ctx) })
 }
 
-// ProbeSession yields the host while it calls [postgres.SessionProber.ProbeSession].
-func (p *Postgres) ProbeSession(ctx context.Context) (postgres.SessionResult, error) {
-	if p.caps.ProbeSessions == nil {
-		return postgres.SessionResult{}, missingCapabilityError("ProbeSessions")
+// ProbeSession yields the host while it calls [feature.SessionProber.ProbeSession].
+func (p *Postgres) ProbeSession(ctx context.Context) (feature.SessionResult, error) {
+	if p.features.ProbeSessions == nil {
+		return feature.SessionResult{}, missingCapabilityError("ProbeSessions")
 	}
-	return Call(p.host, func() (postgres.SessionResult, error) { return p.caps.ProbeSessions.ProbeSession(ctx), nil })
+	return Call(p.host, func() (feature.SessionResult, error) { return p.features.ProbeSessions.ProbeSession(ctx), nil })
 }
 
 // ReadWAL yields the host while it calls [postgres.WALTransferer.ReadWAL].
@@ -282,27 +285,27 @@ func (p *Postgres) SetStandbySignal(ctx context.Context, present bool) error {
 	return CallErr(p.host, func() error { return p.caps.StandbySignal.SetStandbySignal(ctx, present) })
 }
 
-// HotPages yields the host while it calls [postgres.Prewarmer.HotPages].
+// HotPages yields the host while it calls [feature.Prewarmer.HotPages].
 func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
-	if p.caps.Prewarm == nil {
+	if p.features.Prewarm == nil {
 		return nil, missingCapabilityError("Prewarm")
 	}
-	return Call(p.host, func() ([]byte, error) { return p.caps.Prewarm.HotPages(ctx) })
+	return Call(p.host, func() ([]byte, error) { return p.features.Prewarm.HotPages(ctx) })
 }
 
-// LoadPages yields the host while it calls [postgres.Prewarmer.LoadPages].
-func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
-	if p.caps.Prewarm == nil {
+// LoadPages yields the host while it calls [feature.Prewarmer.LoadPages].
+func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options feature.LoadOptions) (postgres.Warmth, error) {
+	if p.features.Prewarm == nil {
 		return postgres.Warmth{}, missingCapabilityError("Prewarm")
 	}
-	return Call(p.host, func() (postgres.Warmth, error) { return p.caps.Prewarm.LoadPages(ctx, hotPages, options) })
+	return Call(p.host, func() (postgres.Warmth, error) { return p.features.Prewarm.LoadPages(ctx, hotPages, options) })
 }
 
-// CleanUpPrewarm yields the host while it calls [postgres.Prewarmer.CleanUpPrewarm].
+// CleanUpPrewarm yields the host while it calls [feature.Prewarmer.CleanUpPrewarm].
 // It does nothing if that capability is missing.
 func (p *Postgres) CleanUpPrewarm(ctx context.Context) error {
-	if p.caps.Prewarm == nil {
+	if p.features.Prewarm == nil {
 		return nil
 	}
-	return CallErr(p.host, func() error { return p.caps.Prewarm.CleanUpPrewarm(ctx) })
+	return CallErr(p.host, func() error { return p.features.Prewarm.CleanUpPrewarm(ctx) })
 }

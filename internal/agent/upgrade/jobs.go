@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // job is one run of a planned.StartUpgradeJob action.
@@ -45,7 +45,7 @@ func (m *Member) StartJob(ctx context.Context, kind planned.UpgradeJobKind, chec
 	m.host.Go(func() {
 		defer cancel()
 		defer m.lock()()
-		var check postgres.UpgradeCheck
+		var check feature.UpgradeCheck
 		var err error
 		switch kind {
 		case planned.JobPreflight:
@@ -70,7 +70,7 @@ func (m *Member) CancelJob() {
 	}
 }
 
-func (m *Member) endJob(j *job, check postgres.UpgradeCheck, err error) {
+func (m *Member) endJob(j *job, check feature.UpgradeCheck, err error) {
 	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), truncateMessages(check.Warnings)
 	if err != nil {
 		j.Failed = truncateMessage(err.Error())
@@ -112,13 +112,13 @@ func truncateMessages(sentences []string) (short []string) {
 }
 
 // TargetVersion returns the version that u upgrades to.
-func TargetVersion(u cluster.Upgrade) postgres.UpgradeTarget {
-	return postgres.UpgradeTarget{Major: u.To, BinDir: u.BinDir}
+func TargetVersion(u cluster.Upgrade) feature.UpgradeTarget {
+	return feature.UpgradeTarget{Major: u.To, BinDir: u.BinDir}
 }
 
 // runPreflight checks this member and, unless u is a dry run, prepares it. The standby that stays on the old version
 // needs neither.
-func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check postgres.UpgradeCheck, err error) {
+func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check feature.UpgradeCheck, err error) {
 	if u.Keep == m.self.Name {
 		return check, nil
 	}

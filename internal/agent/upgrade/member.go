@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/planned"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // Member is this member's part in a major upgrade. It does nothing while there is none.
@@ -30,7 +30,7 @@ type Member struct {
 
 	job       *job                  // the latest job; nil if there was none
 	preflight cluster.MemberUpgrade // the state of the latest preflight checks
-	inUse     bool                  // a job or task is calling the postgres.Upgrader
+	inUse     bool                  // a job or task is calling the feature.Upgrader
 	tasks     int                   // tasks of the upgrade that have not returned
 
 	seenID      string // ID of the upgrade record as last observed
@@ -85,12 +85,12 @@ func (m *Member) IneligibleReason() string {
 // OwnsDataDirectory reports whether an upgrade step is using the data directory, so that a postmaster there may be a
 // temporary server of pg_upgrade.
 func (m *Member) OwnsDataDirectory() bool {
-	return m.tasks > 0 || m.server.Upgrade.Phase == postgres.UpgradeLinking
+	return m.tasks > 0 || m.server.Upgrade().Phase == feature.UpgradeLinking
 }
 
 // View returns the policy's view of m.
 func (m *Member) View(now time.Duration) planned.Upgrade {
-	local := m.server.Upgrade
+	local := m.server.Upgrade()
 	v := planned.Upgrade{Phase: planned.UpgradePhase(local.Phase), ID: local.ID, NewSystemID: local.Result.SystemID,
 		Checkpoint: local.Result.Checkpoint, Busy: m.tasks > 0, Checked: m.preflight.ID}
 	if m.store.Upgrade.Present {
@@ -107,13 +107,13 @@ func (m *Member) View(now time.Duration) planned.Upgrade {
 
 // Progress returns this member's part in the upgrade, for its member key.
 func (m *Member) Progress() cluster.MemberUpgrade {
-	u, local := m.store.Upgrade, m.server.Upgrade
+	u, local := m.store.Upgrade, m.server.Upgrade()
 	old, at := u.SupersedesSystemID(m.lineage.SystemID), m.server.Control.Checkpoint
 	complete := at.Timeline == u.Checkpoint.Timeline && at.LSN >= u.Checkpoint.LSN
 	switch {
 	case u.Cancelable() && m.preflight.ID == u.ID:
 		return m.preflight
-	case local.Phase == postgres.UpgradeCommitted:
+	case local.Phase == feature.UpgradeCommitted:
 		return cluster.MemberUpgrade{ID: local.ID, State: cluster.MemberUpgraded}
 	case old && u.KeepsOnOldVersion(m.self.Name):
 		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept, Complete: complete}
@@ -124,7 +124,7 @@ func (m *Member) Progress() cluster.MemberUpgrade {
 }
 
 // ReserveForTask cancels the running job, and returns the function that the task must call exactly once. That function
-// runs f with exclusive use of the postgres.Upgrader and the Controller.
+// runs f with exclusive use of the feature.Upgrader and the Controller.
 func (m *Member) ReserveForTask() (run func(f func() error) error) {
 	m.tasks++
 	m.CancelJob()

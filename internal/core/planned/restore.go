@@ -49,7 +49,7 @@ type RestoreRequest struct {
 	Confirmed bool // the operator has confirmed the cutover
 }
 
-// RestorePhase has the values of backup.ReplacementPhase, which documents them.
+// RestorePhase has the values of feature.ReplacementPhase, which documents them.
 type RestorePhase string
 
 // Restore phases, in order.

@@ -35,7 +35,7 @@ type Upgrade struct {
 	StateFor time.Duration
 }
 
-// UpgradePhase has the values of postgres.UpgradePhase, which documents them.
+// UpgradePhase has the values of feature.UpgradePhase, which documents them.
 type UpgradePhase string
 
 // Upgrade phases, in order.

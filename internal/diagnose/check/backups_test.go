@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -88,7 +89,7 @@ var backupTests = []evaluateTest{
 		s.Space, s.Backups[0].StoredSize = backup.Space{Size: 100 << 30, Free: 40 << 30}, 60<<30
 	}, Warning, "repository_space_low"},
 	{"the archiver falls behind", func(f *fixture) {
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 100, PendingSince: f.At.Add(-2 * time.Minute)}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 100, PendingSince: f.At.Add(-2 * time.Minute)}
 	}, Warning, "archive_behind:pg1"},
 	{"the last usable backup is being replaced", func(f *fixture) {
 		s := f.backedUp()
@@ -176,7 +177,7 @@ func TestUnconfirmedBackupsInText(t *testing.T) {
 
 func TestRemediesOmitSettingsThatBackupsOwn(t *testing.T) {
 	for _, repositoryError := range []string{"", "connection refused"} {
-		for _, archiver := range []postgres.ArchiverStatus{{Pending: 1, FailedFile: "1"}, {Pending: 1}} {
+		for _, archiver := range []feature.ArchiverStatus{{Pending: 1, FailedFile: "1"}, {Pending: 1}} {
 			f := healthy()
 			f.backedUp().RepositoryError = repositoryError
 			f.pg1.Diagnostics.Inspection.Archiver = &archiver
@@ -229,7 +230,7 @@ func TestTimeUntilWALIsFull(t *testing.T) {
 		f.pg1.Diagnostics.WALSegmentSize = segment
 		f.pg1.Diagnostics.Disks = append(f.pg1.Diagnostics.Disks,
 			postgres.Disk{Name: "wal", Free: 6032 << 20, Need: 32 << 20, Size: 10 << 30})
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-waited), FailedFile: "1"}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-waited), FailedFile: "1"}
 		return f.evaluate().Text()
 	}
 	require.Contains(t, cause(10*time.Minute, 1000<<20), "pg_wal is full in about 60 minutes (6000 MB free, 100 MB of WAL per minute)")

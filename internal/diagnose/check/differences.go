@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -74,7 +74,7 @@ func (e *evaluation) compareMembers(m, reference Member) {
 }
 
 // compareExtensions describes how the extensions here differ from those there.
-func compareExtensions(here, there *postgres.Inspection) (differences []string) {
+func compareExtensions(here, there *feature.Inspection) (differences []string) {
 	for _, name := range slices.Sorted(maps.Keys(there.Extensions)) {
 		switch version, ok := here.Extensions[name]; {
 		case !ok:

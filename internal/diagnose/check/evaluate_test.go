@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -54,7 +55,7 @@ func healthy() *fixture {
 				Member: name, DataChecksums: new(true),
 				Disks:             []postgres.Disk{{Path: "/data", Free: 50 << 30, Size: 100 << 30}},
 				CertificateExpiry: map[string]time.Time{"restapi.certfile": f.At.AddDate(0, 1, 0)},
-				Inspection: &postgres.Inspection{
+				Inspection: &feature.Inspection{
 					Extensions: map[string]string{"postgis": "3.4"}, Collations: map[string]string{"libc": "2.36"},
 				},
 			},
@@ -171,15 +172,15 @@ var evaluateTests = []evaluateTest{
 	{"a delayed standby with asynchronous commits", func(f *fixture) { f.addToKey("pg3", `"apply_delay_ms":3600000`) }, OK, ""},
 
 	{"routes", func(f *fixture) {
-		f.pg1.Probes.Results = []postgres.ProbeResult{
-			{Kind: api.ProbeRoute, Target: "dns", Outcome: postgres.ProbeFailed, Error: "refused", Remedy: "start it"},
-			{Kind: api.ProbeRoute, Target: "pooler", Outcome: postgres.ProbeSkipped, Error: "no role", Remedy: "create it"},
+		f.pg1.Probes.Results = []feature.ProbeResult{
+			{Kind: api.ProbeRoute, Target: "dns", Outcome: feature.ProbeFailed, Error: "refused", Remedy: "start it"},
+			{Kind: api.ProbeRoute, Target: "pooler", Outcome: feature.ProbeSkipped, Error: "no role", Remedy: "create it"},
 		}
 	}, Critical, "route_broken:pg1 not_tested:pg1"},
 	{"faults with which a commit still succeeds", func(f *fixture) {
-		failProbe(f.pg1, postgres.ProbeLocks, "shop")
-		failProbe(f.pg1, postgres.ProbeLogged, "shop")
-		failProbe(f.pg2, postgres.ProbeConfigFiles, "")
+		failProbe(f.pg1, feature.ProbeLocks, "shop")
+		failProbe(f.pg1, feature.ProbeLogged, "shop")
+		failProbe(f.pg2, feature.ProbeConfigFiles, "")
 	}, Warning, "lock_held:pg1 unlogged_tables:pg1 config_file_invalid:pg2"},
 	{"a consumer confirms once a minute", func(f *fixture) {
 		f.pg1.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", Active: true, DelaySeconds: 60}}
@@ -366,7 +367,7 @@ var evaluateTests = []evaluateTest{
 	}, OK, ""},
 	{"only a lasting stall with a blocking session counts", func(f *fixture) {
 		for m, seconds := range map[*Member]float64{f.pg2: 12, f.pg3: 2} {
-			m.Diagnostics.Inspection.ReplayBlockers = []postgres.ReplayBlocker{{PID: 4711}}
+			m.Diagnostics.Inspection.ReplayBlockers = []feature.ReplayBlocker{{PID: 4711}}
 			m.Diagnostics.ReplayStallSeconds = seconds
 		}
 	}, Warning, "replay_blocked:pg2"},
@@ -416,13 +417,13 @@ var evaluateTests = []evaluateTest{
 		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
 	}, Critical, "leader_not_writable:pg1"},
 	{"archiving fails", func(f *fixture) {
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
 	}, Warning, "archive_failing:pg1"},
 	{"archiving hangs", func(f *fixture) {
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-time.Hour)}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 1, PendingSince: f.At.Add(-time.Hour)}
 	}, Warning, "archive_stalled:pg1"},
 	{"archiving fails and the leader reports it", func(f *fixture) {
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 1, PendingSince: f.At, FailedFile: "1"}
 		report(f.pg1, problemcode.ArchiveStalled)
 	}, Warning, "archive_failing:pg1"},
 	{"only the leader knows that archiving hangs", func(f *fixture) {
@@ -430,7 +431,7 @@ var evaluateTests = []evaluateTest{
 		report(f.pg1, problemcode.ArchiveStalled)
 	}, Warning, "archive_stalled:pg1"},
 	{"archiving is busy", func(f *fixture) {
-		f.pg1.Diagnostics.Inspection.Archiver = &postgres.ArchiverStatus{Pending: 3, PendingSince: f.At.Add(-time.Second)}
+		f.pg1.Diagnostics.Inspection.Archiver = &feature.ArchiverStatus{Pending: 3, PendingSince: f.At.Add(-time.Second)}
 	}, OK, ""},
 	{"disks", func(f *fixture) {
 		f.pg1.Diagnostics.Disks[0].Free = 5 << 30
@@ -458,15 +459,15 @@ var evaluateTests = []evaluateTest{
 		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"
 	}, Warning, "extensions_differ:pg2 extensions_differ:pg3"},
 	{"faults that the next start would reveal", func(f *fixture) {
-		failProbe(f.pg1, postgres.ProbeStart, "")
-		failProbe(f.pg2, postgres.ProbePermissions, "")
-		failProbe(f.pg3, postgres.ProbeRewind, "pg1")
-		failProbe(f.pg3, postgres.ProbeProcesses, "")
+		failProbe(f.pg1, feature.ProbeStart, "")
+		failProbe(f.pg2, feature.ProbePermissions, "")
+		failProbe(f.pg3, feature.ProbeRewind, "pg1")
+		failProbe(f.pg3, feature.ProbeProcesses, "")
 	}, Warning, "restart_would_fail:pg1 path_unwritable:pg2 rewind_impossible:pg3 process_suspended:pg3"},
 	{"a slot definition is ignored", func(f *fixture) { f.configure(`,"slots":{"type":"logical"}`) }, OK, "setting_questionable"},
 	{"no standby has its WAL", func(f *fixture) {
-		failProbe(f.pg2, postgres.ProbeWAL, "")
-		failProbe(f.pg3, postgres.ProbeWAL, "")
+		failProbe(f.pg2, feature.ProbeWAL, "")
+		failProbe(f.pg3, feature.ProbeWAL, "")
 	}, Critical, "failover_impossible restart_would_fail:pg2 restart_would_fail:pg3"},
 	{"failed comparison", func(f *fixture) {
 		f.pg1.Comparison = &api.Comparison{Member: "pg1"}
@@ -627,6 +628,6 @@ func TestPendingAlterSystemNamesEditConfig(t *testing.T) {
 		`{"pending_restart":true,"pending_restart_reason":{"shared_buffers":{"old_value":"32MB","new_value":"48MB"}},`, 1)
 	require.NotContains(t, f.evaluate().Text(), "edit-config")
 	f.pg1.Comparison = &api.Comparison{Member: "pg1"}
-	f.pg1.Comparison.Profile.Settings = map[string]postgres.EffectiveSetting{"shared_buffers": {Altered: true}}
+	f.pg1.Comparison.Profile.Settings = map[string]feature.EffectiveSetting{"shared_buffers": {Altered: true}}
 	require.Regexp(t, "edit-config -p shared_buffers=48MB.*RESET shared_buffers.*--rolling --pending", f.evaluate().Text())
 }

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestForecastWithBrokenLink(t *testing.T) {
@@ -60,14 +60,14 @@ func TestForecastGivesWorstCandidate(t *testing.T) {
 }
 
 func TestProbesReplaceLastPollInForecast(t *testing.T) {
-	for outcome, lastPoll := range map[postgres.ProbeOutcome][]string{postgres.ProbeFailed: nil, postgres.ProbePassed: {"pg2", "pg3"}} {
+	for outcome, lastPoll := range map[feature.ProbeOutcome][]string{feature.ProbeFailed: nil, feature.ProbePassed: {"pg2", "pg3"}} {
 		f := healthy()
 		f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
 		for m, target := range map[*Member]string{f.pg2: "pg3", f.pg3: "pg2"} {
 			m.Status.Pgregent.Unreachable = lastPoll
-			m.Probes = api.Probes{Member: m.Name, Results: []postgres.ProbeResult{{Kind: api.ProbeAPI, Target: target, Outcome: outcome}}}
+			m.Probes = api.Probes{Member: m.Name, Results: []feature.ProbeResult{{Kind: api.ProbeAPI, Target: target, Outcome: outcome}}}
 		}
-		require.Equal(t, outcome == postgres.ProbePassed, f.evaluate().Failover.Possible)
+		require.Equal(t, outcome == feature.ProbePassed, f.evaluate().Failover.Possible)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestForecastWithRefusedReplication(t *testing.T) {
 		require.False(t, f.evaluate().Failover.Unreplicated)
 		for _, m := range []*Member{f.pg2, f.pg3} {
 			m.Probes = api.Probes{Member: m.Name,
-				Results: []postgres.ProbeResult{{Kind: postgres.ProbeReplication, Target: refusing, Outcome: postgres.ProbeFailed}}}
+				Results: []feature.ProbeResult{{Kind: feature.ProbeReplication, Target: refusing, Outcome: feature.ProbeFailed}}}
 		}
 		failover := f.evaluate().Failover
 		require.True(t, failover.Unreplicated, refusing)

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -48,7 +48,7 @@ func (e *evaluation) checkIndicators(m Member) {
 	}
 }
 
-func (e *evaluation) checkConnections(m Member, in *postgres.Indicators) {
+func (e *evaluation) checkConnections(m Member, in *feature.Indicators) {
 	isHigh := in.Connections > 0 && float64(in.Connections) >= maxConnectionsUsed*float64(in.ConnectionLimit)
 	if isHigh && !m.refusesAllLogins() {
 		e.addFinding(Warning, codeConnectionsHigh, m.Name,
@@ -57,7 +57,7 @@ func (e *evaluation) checkConnections(m Member, in *postgres.Indicators) {
 	}
 }
 
-func (e *evaluation) checkCollations(m Member, stale []postgres.StaleCollation) {
+func (e *evaluation) checkCollations(m Member, stale []feature.StaleCollation) {
 	if len(stale) == 0 {
 		return
 	}
@@ -83,7 +83,7 @@ func (e *evaluation) checkCollations(m Member, stale []postgres.StaleCollation) 
 		"library version has changed for "+abbreviateList(names), remedy)
 }
 
-func (e *evaluation) checkSequences(m Member, sequences []postgres.SequenceUsage) {
+func (e *evaluation) checkSequences(m Member, sequences []feature.SequenceUsage) {
 	var names []string
 	for _, s := range sequences {
 		if s.Used >= maxSequenceUsed {

@@ -3,13 +3,13 @@ package check
 import (
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // checkSubscriptions reports the subscriptions that synchronous replication does not protect. In asynchronous mode, the
 // operator has accepted the loss of the latest commits.
-func (e *evaluation) checkSubscriptions(m Member, subscriptions []postgres.Subscription) {
+func (e *evaluation) checkSubscriptions(m Member, subscriptions []feature.Subscription) {
 	if config := e.clusterState.Config; config.SynchronousMode == "" || config.StandbyCluster {
 		return
 	}

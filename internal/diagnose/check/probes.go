@@ -7,16 +7,16 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // failedProbeGroup holds the probes that ended with the same error, which is reported once.
 type failedProbeGroup struct {
-	postgres.ProbeResult // without a target
-	members, targets     []string
+	feature.ProbeResult // without a target
+	members, targets    []string
 }
 
 // checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.
@@ -26,7 +26,7 @@ func (e *evaluation) checkProbes() {
 		e.checkProbesRan(m)
 		e.checkComparisonFailure(m)
 		for _, r := range m.Probes.Results {
-			if r.Outcome == postgres.ProbePassed || e.isProbeFailureExplained(m, r) {
+			if r.Outcome == feature.ProbePassed || e.isProbeFailureExplained(m, r) {
 				continue
 			}
 			target := r.Target
@@ -65,7 +65,7 @@ func (e *evaluation) checkProbesRan(m Member) {
 }
 
 // isProbeFailureExplained reports whether another finding already covers a probe that did not pass.
-func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) bool {
+func (e *evaluation) isProbeFailureExplained(m Member, r feature.ProbeResult) bool {
 	target, responds := e.respondingMember(r.Target)
 	switch r.Kind {
 	case api.ProbeState:
@@ -77,18 +77,18 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 	case api.ProbeDCSPeer:
 		isDown := target.Err != nil || slices.Contains(forecast.EmbeddedDCSVoters(e.Snapshot).Unreachable, r.Target)
 		return isDown || e.isDCSOutage() || e.hasProblem(target, problemcode.EmbeddedEtcdDown)
-	case postgres.ProbeReplication, postgres.ProbeRewind:
+	case feature.ProbeReplication, feature.ProbeRewind:
 		isDown := !responds || !target.Status.HasPosition || target.refusesAllLogins()
 		return isDown || e.isInPlannedOutage(r.Target)
-	case postgres.ProbeStart:
+	case feature.ProbeStart:
 		return e.hasProblem(m, problemcode.TLSFilesInvalid, problemcode.DiskFull, problemcode.DiskFailed) || e.isInPlannedOutage(m.Name) ||
-			m.hasFailedProbe(postgres.ProbeConfigFiles, api.ProbeState)
-	case postgres.ProbePermissions:
+			m.hasFailedProbe(feature.ProbeConfigFiles, api.ProbeState)
+	case feature.ProbePermissions:
 		return e.hasProblem(m, problemcode.DirectoryUnwritable, problemcode.DiskFailed) || e.isInPlannedOutage(m.Name)
-	case postgres.ProbeWritable:
+	case feature.ProbeWritable:
 		return e.hasProblem(m, problemcode.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
 	}
-	concernsEverySession := r.Kind == postgres.ProbeLanguage || r.Kind == postgres.ProbeLogin && r.Target == ""
+	concernsEverySession := r.Kind == feature.ProbeLanguage || r.Kind == feature.ProbeLogin && r.Target == ""
 	if concernsEverySession && e.hasProblem(m, problemcode.NewSessionsFail) {
 		return true
 	}
@@ -98,9 +98,9 @@ func (e *evaluation) isProbeFailureExplained(m Member, r postgres.ProbeResult) b
 }
 
 // hasFailedProbe reports whether one of the member's probes of these kinds has failed.
-func (m Member) hasFailedProbe(kinds ...postgres.ProbeKind) bool {
-	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
-		return r.Outcome == postgres.ProbeFailed && slices.Contains(kinds, r.Kind)
+func (m Member) hasFailedProbe(kinds ...feature.ProbeKind) bool {
+	return slices.ContainsFunc(m.Probes.Results, func(r feature.ProbeResult) bool {
+		return r.Outcome == feature.ProbeFailed && slices.Contains(kinds, r.Kind)
 	})
 }
 
@@ -112,13 +112,13 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 	var attempt string
 	verb := " failed: "
 	switch g.Kind {
-	case postgres.ProbeCommit:
+	case feature.ProbeCommit:
 		code = codeCommitFailed
 		attempt = "a commit"
-	case postgres.ProbeWritable:
+	case feature.ProbeWritable:
 		code = codeDatabaseReadOnly
 		attempt = "a write in database " + targets
-	case postgres.ProbeLogin:
+	case feature.ProbeLogin:
 		code = codeDatabaseUnavailable
 		attempt = "a new session"
 		if targets != "" {
@@ -127,48 +127,48 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
 			severity = Warning
 		}
-	case postgres.ProbeLocks:
+	case feature.ProbeLocks:
 		severity = Warning
 		code = codeLockHeld
 		attempt = "access to the tables in database " + targets
 		verb = " is blocked: "
-	case postgres.ProbeLogged:
+	case feature.ProbeLogged:
 		severity = Warning
 		code = codeUnloggedTables
 		attempt = "the replication of database " + targets
 		verb = " is incomplete: "
-		if g.Outcome == postgres.ProbeFailed {
+		if g.Outcome == feature.ProbeFailed {
 			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
 		}
-	case postgres.ProbeConfigFiles:
+	case feature.ProbeConfigFiles:
 		severity = Warning
 		code = codeConfigFileInvalid
 		attempt = "a reload or restart of PostgreSQL"
 		verb = " would fail: "
-	case postgres.ProbeStart:
+	case feature.ProbeStart:
 		severity = Warning
 		code = codeRestartWouldFail
 		attempt = "a dry run of the next start of PostgreSQL"
-	case postgres.ProbeSocket:
+	case feature.ProbeSocket:
 		severity = Warning
 		code = codeDatabaseUnavailable
 		attempt = "a connection through the Unix socket"
 		verb = " would fail: "
-	case postgres.ProbeLanguage:
+	case feature.ProbeLanguage:
 		severity = Warning
 		code = codeDatabaseUnavailable
 		attempt = "PL/pgSQL, without which a failover waits for the lease to expire,"
-	case postgres.ProbeLockFile:
+	case feature.ProbeLockFile:
 		severity = Warning
 		code = codeRestartWouldFail
 		attempt = "a reload or promotion"
 		verb = " would fail: "
-	case postgres.ProbeWAL:
+	case feature.ProbeWAL:
 		severity = Warning
 		code = codeRestartWouldFail
 		attempt = "a promotion or crash recovery"
 		verb = " would fail: "
-	case postgres.ProbeProcesses:
+	case feature.ProbeProcesses:
 		severity = Warning
 		code = codeProcessSuspended
 		attempt = "a part of PostgreSQL"
@@ -177,7 +177,7 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		severity = Warning
 		code = codeProcessSuspended
 		attempt = "a request to the guard, which starts and promotes PostgreSQL,"
-	case postgres.ProbePermissions:
+	case feature.ProbePermissions:
 		severity = Warning
 		code = codePathUnwritable
 		attempt = "access to PostgreSQL's files"
@@ -185,12 +185,12 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 	case api.ProbeState:
 		code = codeStateNotWritable
 		attempt = "a write to the state directory"
-	case postgres.ProbeReplication:
+	case feature.ProbeReplication:
 		severity = Warning
 		code = codeReplicationFailed
 		attempt = "a replication connection to " + targets
 		e.dropDuplicatePasswordFindings(g)
-	case postgres.ProbeRewind:
+	case feature.ProbeRewind:
 		severity = Warning
 		code = codeRewindImpossible
 		attempt = "pg_rewind from " + targets
@@ -212,12 +212,12 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		attempt = fmt.Sprintf("the probe %q", g.Kind)
 	}
 	cause := attempt + verb + g.Error
-	if g.Outcome != postgres.ProbeFailed {
+	if g.Outcome != feature.ProbeFailed {
 		severity = Unknown
 		code = codeNotTested
 		cause = attempt + " was not tested: " + g.Error
 	}
-	if g.Outcome == postgres.ProbeSkipped {
+	if g.Outcome == feature.ProbeSkipped {
 		severity = OK
 	}
 	if i := slices.IndexFunc(e.findings, reportsBlockedCommits); i >= 0 && code == codeCommitFailed {
@@ -268,8 +268,8 @@ func (e *evaluation) checkAnyWALArchived() {
 
 // refusesAllLogins reports whether the member's own probe has found that no database accepts a login.
 func (m Member) refusesAllLogins() bool {
-	return slices.ContainsFunc(m.Probes.Results, func(r postgres.ProbeResult) bool {
-		return r.Kind == postgres.ProbeLogin && r.Target == "" && r.Outcome == postgres.ProbeFailed
+	return slices.ContainsFunc(m.Probes.Results, func(r feature.ProbeResult) bool {
+		return r.Kind == feature.ProbeLogin && r.Target == "" && r.Outcome == feature.ProbeFailed
 	})
 }
 

@@ -1,13 +1,13 @@
 package check
 
 import (
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres"
 )
 
-func failProbe(m *Member, kind postgres.ProbeKind, target string) {
+func failProbe(m *Member, kind feature.ProbeKind, target string) {
 	m.Probes.Results = append(m.Probes.Results,
-		postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: "the error", Remedy: "the remedy"})
+		feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbeFailed, Error: "the error", Remedy: "the remedy"})
 }
 
 func (f *fixture) plan(m *Member, settling bool) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 )
 
 // checkWraparound reports that the leader is running out of transaction IDs or multixacts. The standbys have the same ages.
-func (e *evaluation) checkWraparound(m Member, in *postgres.Indicators) {
+func (e *evaluation) checkWraparound(m Member, in *feature.Indicators) {
 	// VACUUM freezes old tables by itself. FREEZE would do more work than is needed while time is short.
 	const vacuum = "run `vacuumdb --all` on the primary, and end the sessions that have old temporary tables"
 	if severity := freezeAgeSeverity(in.XIDAge); severity != OK {
@@ -56,7 +56,7 @@ func (e *evaluation) checkWraparound(m Member, in *postgres.Indicators) {
 	}
 }
 
-func freezeAgeSeverity(a postgres.FreezeAge) Severity {
+func freezeAgeSeverity(a feature.FreezeAge) Severity {
 	switch {
 	case a.Age >= criticalFreezeAge:
 		return Critical
@@ -66,7 +66,7 @@ func freezeAgeSeverity(a postgres.FreezeAge) Severity {
 	return OK
 }
 
-func describeFreezeAge(id string, a postgres.FreezeAge) string {
+func describeFreezeAge(id string, a feature.FreezeAge) string {
 	consequence := "PostgreSQL refuses writes to prevent wraparound"
 	if left := wraparoundStopAge - a.Age; left > 0 {
 		consequence = fmt.Sprintf("after %d more, %s", left, consequence)
@@ -75,18 +75,18 @@ func describeFreezeAge(id string, a postgres.FreezeAge) string {
 }
 
 // describeHorizonHolder names a holder, and says how to make it release the horizon.
-func (e *evaluation) describeHorizonHolder(h postgres.HorizonHolder) (holder, remedy string) {
+func (e *evaluation) describeHorizonHolder(h feature.HorizonHolder) (holder, remedy string) {
 	holder = fmt.Sprintf("%s %q", h.Kind, h.Name)
 	isMemberSlot := slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == h.Name })
 	switch {
-	case h.Kind == postgres.HeldByPreparedTransaction:
+	case h.Kind == feature.HeldByPreparedTransaction:
 		return holder, fmt.Sprintf("end %s with COMMIT PREPARED or ROLLBACK PREPARED in database %q", holder, h.Database)
-	case h.Kind == postgres.HeldBySession:
+	case h.Kind == feature.HeldBySession:
 		return fmt.Sprintf("process %d (database %q, application %q)", h.PID, h.Database, h.Name),
 			fmt.Sprintf("run `SELECT pg_terminate_backend(%d)`", h.PID)
 	case h.PID == 0:
 		return "inactive " + holder, "for " + holder + ", " + e.inactiveSlotRemedy(h.Name)
-	case h.Kind == postgres.HeldByStandby, isMemberSlot:
+	case h.Kind == feature.HeldByStandby, isMemberSlot:
 		return holder, fmt.Sprintf("on standby %q, end the oldest transaction and drop unused slots", h.Name)
 	}
 	return holder, "let the consumer of " + holder + " catch up; if it is a standby, end its oldest transaction"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -23,7 +24,7 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 		}
 		cause := "ALTER SYSTEM overrides the value of " + name + " in postgresql.parameters"
 		remedy := alterSystemResetRemedy(m.Name, name)
-		if s.Source == postgres.SettingFromCommandLine {
+		if s.Source == feature.SettingFromCommandLine {
 			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"
 		}
 		if _, isClusterWide := postgres.ProtectedParameter(name); isClusterWide {
@@ -36,11 +37,11 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 
 // PendingAlterSystem describes the leader's pending changes that come from ALTER SYSTEM, and how to make them on all members.
 // A rolling restart would apply them only to a server that is a standby afterward. Both results are empty if there are none.
-func PendingAlterSystem(key cluster.Member, profile postgres.Profile) (cause, remedy string) {
+func PendingAlterSystem(key cluster.Member, profile feature.Profile) (cause, remedy string) {
 	var names, commands []string
 	for _, name := range (Member{Profile: profile}).settingNames() {
 		change, isPending := key.PendingRestartReason[name]
-		if s := profile.Settings[name]; isPending && s.Altered && s.Source != postgres.SettingFromCommandLine {
+		if s := profile.Settings[name]; isPending && s.Altered && s.Source != feature.SettingFromCommandLine {
 			names = append(names, name)
 			commands = append(commands, editConfigCommand(name, change.New))
 		}

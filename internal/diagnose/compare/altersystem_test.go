@@ -5,16 +5,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 func TestPendingAlterSystem(t *testing.T) {
 	key := cluster.Member{Name: "pg1", PendingRestartReason: map[string]cluster.PendingChange{
 		"max_connections": {New: "200"}, "wal_buffers": {New: "4MB"},
 	}}
-	profile := postgres.Profile{Settings: map[string]postgres.EffectiveSetting{
-		"max_connections": {Altered: true, Source: postgres.SettingFromCommandLine}, "wal_buffers": {},
+	profile := feature.Profile{Settings: map[string]feature.EffectiveSetting{
+		"max_connections": {Altered: true, Source: feature.SettingFromCommandLine}, "wal_buffers": {},
 		"shared_buffers": {Altered: true}, "shared_preload_libraries": {Altered: true},
 	}}
 	cause, _ := PendingAlterSystem(key, profile)
@@ -31,9 +31,9 @@ func TestPendingAlterSystem(t *testing.T) {
 
 // edit-config can change max_connections, but not listen_addresses.
 func TestRemedyForIneffectiveAlterSystem(t *testing.T) {
-	ineffective := postgres.EffectiveSetting{Conflict: true, Source: postgres.SettingFromCommandLine}
-	found := AlterSystemConflicts(Member{Profile: postgres.Profile{
-		Settings: map[string]postgres.EffectiveSetting{"listen_addresses": ineffective, "max_connections": ineffective},
+	ineffective := feature.EffectiveSetting{Conflict: true, Source: feature.SettingFromCommandLine}
+	found := AlterSystemConflicts(Member{Profile: feature.Profile{
+		Settings: map[string]feature.EffectiveSetting{"listen_addresses": ineffective, "max_connections": ineffective},
 	}})
 	require.NotContains(t, found[0].Remedy, "edit-config")
 	require.Contains(t, found[1].Remedy, "`pgregent edit-config -p max_connections=VALUE`")

@@ -3,8 +3,8 @@ package compare
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -22,7 +22,7 @@ func FindBrokenCommands(m, leader Member) (found []problem.Problem) {
 			Remedy: "install, mount or make accessible on " + m.Name + " what the message names, or correct " + c.Setting}
 		// The leader is the control. A command that works there in spite of a suspicion probably works here too.
 		worksOnLeader := leader.Settings != nil && !slices.ContainsFunc(leader.BrokenCommands,
-			func(theirs postgres.BrokenCommand) bool { return theirs.Setting == c.Setting })
+			func(theirs feature.BrokenCommand) bool { return theirs.Setting == c.Setting })
 		switch {
 		case m.Name != leader.Name && IsCommandRequiredForPromotion(c.Setting):
 			p.Code = problemcode.PromotionBlocked

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -18,7 +19,7 @@ import (
 // Member is one side of a comparison.
 type Member struct {
 	Name string
-	postgres.Profile
+	feature.Profile
 }
 
 // FindStandbyDifferences returns the differences between a standby and its leader. roles holds the standby's overrides

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -13,8 +14,8 @@ import (
 
 func newMember(name string) *Member {
 	const file = "postgresql.conf"
-	return &Member{Name: name, Profile: postgres.Profile{
-		Settings: map[string]postgres.EffectiveSetting{
+	return &Member{Name: name, Profile: feature.Profile{
+		Settings: map[string]feature.EffectiveSetting{
 			"archive_mode":    {Value: "on", Source: file},
 			"archive_command": {Value: "(hidden)", Source: file},
 			"fsync":           {Value: "on", Source: file},
@@ -25,7 +26,7 @@ func newMember(name string) *Member {
 		Extensions: map[string]string{"used": "1.10", "unused": "1.0"},
 		Collations: map[string]string{"libc": "2.36", "icu": "153.120"},
 		Libraries:  []string{"unused", "used"},
-		Uses: []postgres.Dependency{{Kind: "extension", Name: "used"}, {Kind: "library", Name: "used"},
+		Uses: []feature.Dependency{{Kind: "extension", Name: "used"}, {Kind: "library", Name: "used"},
 			{Kind: "locale", Name: "de_DE"}, {Kind: "collations", Name: "libc"}, {Kind: "output plugin", Name: "used"}},
 	}}
 }
@@ -49,7 +50,7 @@ func TestWithLeader(t *testing.T) {
 		{"no archiving", worse, func(s, _ *Member) { s.set("archive_mode", "off") }},
 		{"archiving is being turned off", "", func(s, l *Member) {
 			s.set("archive_mode", "off")
-			l.Settings["archive_mode"] = postgres.EffectiveSetting{Value: "on", PendingRestart: true}
+			l.Settings["archive_mode"] = feature.EffectiveSetting{Value: "on", PendingRestart: true}
 		}},
 		{"used extension", worse, func(s, _ *Member) { delete(s.Extensions, "used") }},
 		{"unused extension", "", func(s, _ *Member) { delete(s.Extensions, "unused") }},
@@ -74,10 +75,10 @@ func TestWithLeader(t *testing.T) {
 		}},
 		{"used dictionary", worse, func(_, l *Member) {
 			l.TextSearchFiles = []string{"hu.dict"}
-			l.Uses = []postgres.Dependency{{Kind: postgres.DependsOnTextSearchFile, Name: "hu"}}
+			l.Uses = []feature.Dependency{{Kind: feature.DependsOnTextSearchFile, Name: "hu"}}
 		}},
 		{"unused dictionary", "", func(_, l *Member) { l.TextSearchFiles = []string{"hu.dict"} }},
-		{"unknown leader", "", func(_, l *Member) { l.Profile = postgres.Profile{} }},
+		{"unknown leader", "", func(_, l *Member) { l.Profile = feature.Profile{} }},
 		{"pg_hba", "hba_differs", func(s, _ *Member) { s.HBA = s.HBA[:1] }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -104,19 +105,19 @@ func TestSettingsByRoleAreNotCompared(t *testing.T) {
 
 func TestBrokenCommands(t *testing.T) {
 	for _, test := range []struct {
-		command  postgres.BrokenCommand
+		command  feature.BrokenCommand
 		onLeader bool
 		want     problem.Code
 	}{
-		{postgres.BrokenCommand{Setting: "pre_promote"}, true, problemcode.PromotionBlocked},
-		{postgres.BrokenCommand{Setting: "archive_command"}, false, problemcode.WorseThanLeader},
-		{postgres.BrokenCommand{Setting: "archive_command"}, true, problemcode.ProgramMissing},
-		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, false, problemcode.WorseThanLeader},
-		{postgres.BrokenCommand{Setting: "archive_command", Suspected: true}, true, ""},
+		{feature.BrokenCommand{Setting: "pre_promote"}, true, problemcode.PromotionBlocked},
+		{feature.BrokenCommand{Setting: "archive_command"}, false, problemcode.WorseThanLeader},
+		{feature.BrokenCommand{Setting: "archive_command"}, true, problemcode.ProgramMissing},
+		{feature.BrokenCommand{Setting: "archive_command", Suspected: true}, false, problemcode.WorseThanLeader},
+		{feature.BrokenCommand{Setting: "archive_command", Suspected: true}, true, ""},
 	} {
 		standby := newMember("b")
 		leader := newMember("a")
-		standby.BrokenCommands = []postgres.BrokenCommand{test.command}
+		standby.BrokenCommands = []feature.BrokenCommand{test.command}
 		if test.onLeader {
 			leader.BrokenCommands = standby.BrokenCommands
 		}

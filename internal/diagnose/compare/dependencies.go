@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 const (
@@ -18,41 +18,41 @@ const (
 
 // checkDataDependency degrades the standby if it lacks something that the data uses and the leader has. A newer version does
 // not count, because an upgrade begins with the standbys.
-func (c *comparison) checkDataDependency(d postgres.Dependency) {
+func (c *comparison) checkDataDependency(d feature.Dependency) {
 	what := fmt.Sprintf("%s %q", d.Kind, d.Name)
 	var missing bool
 	var here, there string
 	switch d.Kind {
-	case postgres.DependsOnLocale:
+	case feature.DependsOnLocale:
 		missing = slices.Contains(c.standby.MissingLocales, d.Name) && !slices.Contains(c.leader.MissingLocales, d.Name)
-	case postgres.DependsOnLibrary:
+	case feature.DependsOnLibrary:
 		missing = c.leader.hasLibrary(d.Name) && !c.standby.hasLibrary(d.Name)
 		if c.leader.preloads(d.Name) && !c.standby.preloads(d.Name) {
 			c.reportDifferingSetting(problemcode.WorseThanLeader, preloadParameter, "a database uses the "+what+", but ")
 		}
-	case postgres.DependsOnOutputPlugin:
+	case feature.DependsOnOutputPlugin:
 		if c.leader.allowsOutputPlugin(d.Name) && !c.standby.allowsOutputPlugin(d.Name) {
 			c.reportDifferingSetting(problemcode.WorseThanLeader, outputPluginParameter,
 				"as the leader, "+c.standby.Name+" would refuse the consumers of logical slots with the "+what+": ")
 		}
-	case postgres.DependsOnTextSearchFile:
+	case feature.DependsOnTextSearchFile:
 		for _, file := range c.leader.TextSearchFiles {
 			if strings.HasPrefix(file, d.Name+".") && !slices.Contains(c.standby.TextSearchFiles, file) {
 				what = fmt.Sprintf("%s %q", d.Kind, "tsearch_data/"+file)
 				missing = true
 			}
 		}
-	case postgres.DependsOnExtension:
+	case feature.DependsOnExtension:
 		here = c.standby.Extensions[d.Name]
 		there = c.leader.Extensions[d.Name]
 		missing = here == "" && there != ""
-	case postgres.DependsOnCollations:
+	case feature.DependsOnCollations:
 		what = d.Name + " collation library"
 		here = c.standby.Collations[d.Name]
 		there = c.leader.Collations[d.Name]
 	}
 	remedy := "install it on " + c.standby.Name
-	if d.Kind == postgres.DependsOnLocale || d.Kind == postgres.DependsOnCollations {
+	if d.Kind == feature.DependsOnLocale || d.Kind == feature.DependsOnCollations {
 		remedy += ", then restart PostgreSQL there" // The postmaster keeps the library and the locale archive that it has loaded.
 	}
 	switch {

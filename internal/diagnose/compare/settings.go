@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
@@ -53,18 +54,18 @@ func (c *comparison) checkSettings() {
 }
 
 // isDifferenceAcceptable reports whether different values need no finding of their own.
-func isDifferenceAcceptable(here, there postgres.EffectiveSetting) bool {
-	isDefault := func(s postgres.EffectiveSetting) bool {
-		return s.Source == "" || s.Source == postgres.SettingFromDefault
+func isDifferenceAcceptable(here, there feature.EffectiveSetting) bool {
+	isDefault := func(s feature.EffectiveSetting) bool {
+		return s.Source == "" || s.Source == feature.SettingFromDefault
 	}
 	switch {
 	case isDefault(here) && isDefault(there): // The machine, the version or a loaded library explains it.
 		return true
-	case here.PendingRestart, here.Source == postgres.SettingFromCommandLine: // It is an address, or a restart will align it.
+	case here.PendingRestart, here.Source == feature.SettingFromCommandLine: // It is an address, or a restart will align it.
 		return true
 	}
 	// Users often expect ALTER SYSTEM to be replicated, so it does not count as tuning for one machine.
-	altered := here.Source == postgres.SettingFromAlterSystem || there.Source == postgres.SettingFromAlterSystem
+	altered := here.Source == feature.SettingFromAlterSystem || there.Source == feature.SettingFromAlterSystem
 	return here.PerMachine && !altered
 }
 
@@ -91,9 +92,9 @@ func (c *comparison) reportDifferingSetting(code problem.Code, name, introductio
 	switch {
 	case c.standby.Settings[name].PendingRestart:
 		remedy = "run `pgregent restart --rolling --pending`"
-	case c.standby.Settings[name].Source == postgres.SettingFromAlterSystem:
+	case c.standby.Settings[name].Source == feature.SettingFromAlterSystem:
 		remedy = alterSystemResetRemedy(c.standby.Name, name)
-	case c.leader.Settings[name].Source == postgres.SettingFromAlterSystem:
+	case c.leader.Settings[name].Source == feature.SettingFromAlterSystem:
 		remedy = "to keep the leader's value, first add it to postgresql.parameters for all members; " + alterSystemResetRemedy(c.leader.Name, name)
 	}
 	c.add(code, name, fmt.Sprintf("%s%s is %s and %s", introduction, name, c.standby.describeSetting(name), c.leader.describeSetting(name)), remedy)
@@ -101,5 +102,5 @@ func (c *comparison) reportDifferingSetting(code problem.Code, name, introductio
 
 func (m Member) describeSetting(parameter string) string {
 	s := m.Settings[parameter]
-	return fmt.Sprintf("%s on %s (%s)", cmp.Or(s.Value, "empty"), m.Name, cmp.Or(s.Source, postgres.SettingFromDefault))
+	return fmt.Sprintf("%s on %s (%s)", cmp.Or(s.Value, "empty"), m.Name, cmp.Or(s.Source, feature.SettingFromDefault))
 }

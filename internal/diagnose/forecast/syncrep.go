@@ -10,10 +10,10 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // mayLoseCommits reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it
@@ -31,14 +31,14 @@ func (w *simulation) mayLoseCommits(next *simMember) (mayLose bool, missingBytes
 	// Only the leader knows of the values from ALTER SYSTEM, ALTER ROLE and ALTER DATABASE.
 	someDoNotWait := api.FindProblem(problemcode.SynchronousCommitOverridden, w.statuses...).Code != "" ||
 		api.FindProblem(problemcode.SynchronousCommitOff, w.statuses...).Code != "" ||
-		slices.ContainsFunc(w.subscriptions(), func(s postgres.Subscription) bool { return !cluster.WaitsForStandbys(s.SynchronousCommit) })
+		slices.ContainsFunc(w.subscriptions(), func(s feature.Subscription) bool { return !cluster.WaitsForStandbys(s.SynchronousCommit) })
 	allWait := w.beforeFailure.Sync.Leader != "" && w.commitsWaitForStandbys() && !someDoNotWait
 	return !w.policyConfig.Dynamic.StandbyCluster && !allWait, missingBytes
 }
 
 // subscriptions returns the subscriptions through which the cluster receives rows. The leader's list is the most recent. If
 // it does not respond, the standbys have the same catalog.
-func (w *simulation) subscriptions() (found []postgres.Subscription) {
+func (w *simulation) subscriptions() (found []feature.Subscription) {
 	if w.policyConfig.Dynamic.StandbyCluster {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -50,7 +51,7 @@ func (s *surveyor) hasCommitsAfterFork(ctx context.Context, r backup.Recovery, f
 	if r.Backup.Stop.LSN > fork {
 		return true
 	}
-	_ = s.scanner.ScanWAL(ctx, s.repo, r.Branch, r.Backup.Major, fork, r.ArchiveEnd, func(c backup.Record) bool {
+	_ = s.scanner.ScanWAL(ctx, s.repo, r.Branch, r.Backup.Major, fork, r.ArchiveEnd, func(c feature.WALRecord) bool {
 		found = c.XID != 0 && !c.Time.After(at)
 		return c.XID == 0
 	})

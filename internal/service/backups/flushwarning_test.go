@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -34,12 +35,12 @@ type worldTool struct {
 func (t worldTool) Open(context.Context, backup.Location) (backup.Repository, error) { return t.w, nil }
 
 type worldCopier struct {
-	backup.Copier
+	feature.Copier
 	w *world
 }
 
 func (c worldCopier) ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN,
-	yield func(backup.Record) bool) error {
+	yield func(feature.WALRecord) bool) error {
 	return c.w.ScanWAL(ctx, repo, b, major, from, to, yield)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -22,7 +23,7 @@ import (
 type InPlace struct {
 	// Manager must be set before the agent runs.
 	Manager  *Manager
-	Replacer backup.Replacer
+	Replacer feature.Replacer
 }
 
 // Handle carries out a request on the leader. A new restore and a confirmation are first written to the record in the DCS, and
@@ -167,7 +168,7 @@ func (p *InPlace) withRepository(ctx context.Context, id string, f func(backup.R
 }
 
 // Stage implements restore.Restorer.
-func (p *InPlace) Stage(ctx context.Context, id string, progress func(string)) (staged backup.Copy, err error) {
+func (p *InPlace) Stage(ctx context.Context, id string, progress func(string)) (staged feature.Copy, err error) {
 	err = p.withRepository(ctx, id, func(repo backup.Repository, s protected.Settings) (err error) {
 		staged, err = p.Replacer.StageReplacement(ctx, id, repo, s.Restore.Recovery, progress)
 		return p.Manager.ExplainFailure(ctx, repo, s.Restore.Recovery, err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -63,7 +64,7 @@ func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
 // addConnString adds to a plan the address of this member's copy, if that is staged.
 func (p *InPlace) addConnString(ctx context.Context, plan *api.RestorePlan) error {
 	copies, err := p.Manager.Copier.Copies(ctx)
-	if i := slices.IndexFunc(copies, func(c backup.Copy) bool { return c.ID == plan.ID }); i >= 0 {
+	if i := slices.IndexFunc(copies, func(c feature.Copy) bool { return c.ID == plan.ID }); i >= 0 {
 		plan.ConnString = copies[i].ConnString
 		if warning := copies[i].Recovery.Warning; warning != plan.Recovery.Warning {
 			plan.Warnings = append(plan.Warnings, warning)
@@ -93,7 +94,7 @@ func (p *InPlace) countDiscarded(ctx context.Context, plan *api.RestorePlan) err
 	}
 	defer func() { _ = repo.Close() }()
 	isDiscarded := discardedBy(r, fork.LSN)
-	return m.Copier.ScanWAL(ctx, repo, current, r.Backup.Major, min(fork.LSN, r.Backup.Stop.LSN), server.Archived, func(c backup.Record) bool {
+	return m.Copier.ScanWAL(ctx, repo, current, r.Backup.Major, min(fork.LSN, r.Backup.Stop.LSN), server.Archived, func(c feature.WALRecord) bool {
 		if isDiscarded(c) && c.XID != 0 {
 			if plan.DiscardedCommits++; plan.FirstDiscardedAt.IsZero() {
 				plan.FirstDiscardedAt = c.Time
@@ -106,13 +107,13 @@ func (p *InPlace) countDiscarded(ctx context.Context, plan *api.RestorePlan) err
 
 // discardedBy returns a function that receives the records of the current branch in order, and reports whether r discards them.
 // fork is where the branch of r leaves the current one.
-func discardedBy(r backup.Recovery, fork wal.LSN) func(backup.Record) bool {
+func discardedBy(r backup.Recovery, fork wal.LSN) func(feature.WALRecord) bool {
 	t, isPast := r.Target, false
 	end := min(fork, r.ArchiveEnd)
 	if t.LSN != 0 {
 		end = min(end, t.LSN)
 	}
-	return func(c backup.Record) bool {
+	return func(c feature.WALRecord) bool {
 		isLater := !t.Time.IsZero() && c.XID != 0 && c.Time.After(t.Time)
 		isNamed := t.XID != 0 && c.XID == uint32(t.XID) || t.Name != "" && c.Name == t.Name
 		isPast = isPast || c.LSN >= end || isLater || isNamed

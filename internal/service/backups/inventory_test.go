@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -187,10 +188,10 @@ func TestTargetsInTheWAL(t *testing.T) {
 	tooEarly := w.commit()
 	w.backUp(true)
 	commit := w.commit()
-	w.write(backup.Record{Name: "release"})
+	w.write(feature.WALRecord{Name: "release"})
 	w.backUp(false)
-	w.write(backup.Record{Name: "nightly"})
-	again := w.write(backup.Record{Name: "nightly"})
+	w.write(feature.WALRecord{Name: "nightly"})
+	again := w.write(feature.WALRecord{Name: "nightly"})
 	w.flush()
 
 	for _, target := range []backup.Target{{XID: 1<<32 + uint64(commit.XID)}, {Name: "release"}} {

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -26,7 +27,7 @@ type stretch struct {
 	from, to wal.LSN
 	backups  []backup.Backup // the usable backups that begin in it, oldest first
 	// lastCommit is zero until a survey has found one.
-	lastCommit backup.Record
+	lastCommit feature.WALRecord
 }
 
 // tipOf returns the last timeline of a branch.

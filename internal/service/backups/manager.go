@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -54,7 +55,7 @@ type Config struct {
 	Member   Member
 	Settings protected.Source
 	Tool     backup.Tool
-	Copier   backup.Copier
+	Copier   feature.Copier
 	Users    map[string]string // see Manifest.Users
 	// TempDir is the directory for temporary files; optional, by default [os.TempDir].
 	TempDir string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -99,7 +100,7 @@ func (w *world) checkRanges(random *rand.Rand) {
 				require.Equal(w.t, w.branch, recovery.Branch)
 			}
 			want := slices.DeleteFunc(slices.Clone(branches[branchID{recovery.Branch.SystemID, tipOf(recovery.Branch)}]),
-				func(c backup.Record) bool {
+				func(c feature.WALRecord) bool {
 					return target.LSN == 0 && c.Time.After(target.Time) || target.LSN != 0 && c.LSN >= target.LSN
 				})
 			got, err := w.restore(recovery)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -123,10 +124,10 @@ func TestPostponementEndsWhenNothingIsDueToExpire(t *testing.T) {
 }
 
 // failingReplacer fails to stage a replacement.
-type failingReplacer struct{ backup.Replacer }
+type failingReplacer struct{ feature.Replacer }
 
-func (failingReplacer) StageReplacement(context.Context, string, backup.Repository, backup.Recovery, func(string)) (backup.Copy, error) {
-	return backup.Copy{}, backup.ErrRecoveryFailed
+func (failingReplacer) StageReplacement(context.Context, string, backup.Repository, backup.Recovery, func(string)) (feature.Copy, error) {
+	return feature.Copy{}, feature.ErrRecoveryFailed
 }
 
 func TestRestoreNamesABackupThatHasExpired(t *testing.T) {
@@ -135,10 +136,10 @@ func TestRestoreNamesABackupThatHasExpired(t *testing.T) {
 	p := InPlace{Replacer: failingReplacer{},
 		Manager: NewManager(Config{Member: c, Settings: c, Tool: worldTool{w: c.world}, Copier: worldCopier{}})}
 	_, err := p.Stage(t.Context(), "r1", nil)
-	require.Equal(t, backup.ErrRecoveryFailed, err)
+	require.Equal(t, feature.ErrRecoveryFailed, err)
 
 	c.expire([]string{"b1"})
 	_, err = p.Stage(t.Context(), "r1", nil)
-	require.ErrorIs(t, err, backup.ErrRecoveryFailed)
+	require.ErrorIs(t, err, feature.ErrRecoveryFailed)
 	require.ErrorContains(t, err, "backup b1 has expired")
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -186,7 +187,7 @@ func (m *Manager) runLocalTest(ctx context.Context, q api.RestoreTestRequest, pr
 	}
 	err = m.restoreAndCheck(ctx, repo, q.Recovery, settings.Backups.Policy.TestQuery, test, progress)
 	switch {
-	case errors.Is(err, backup.ErrRecoveryFailed):
+	case errors.Is(err, feature.ErrRecoveryFailed):
 		test.Failures = []string{err.Error()}
 	case err != nil:
 		result.Error = err.Error()
@@ -196,7 +197,7 @@ func (m *Manager) runLocalTest(ctx context.Context, q api.RestoreTestRequest, pr
 
 func (m *Manager) restoreAndCheck(ctx context.Context, repo backup.Repository, r backup.Recovery, q backup.Query,
 	test *backup.Test, progress func(string)) error {
-	restored, err := m.Copier.CreateCopy(ctx, testCopyID, backup.PurposeTest, repo, r, progress)
+	restored, err := m.Copier.CreateCopy(ctx, testCopyID, feature.PurposeTest, repo, r, progress)
 	if err != nil {
 		return err
 	}

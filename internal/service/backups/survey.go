@@ -10,14 +10,15 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// WALScanner reads archived WAL. A [backup.Copier] implements it.
+// WALScanner reads archived WAL. A [feature.Copier] implements it.
 type WALScanner interface {
-	ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN, yield func(backup.Record) bool) error
+	ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN, yield func(feature.WALRecord) bool) error
 }
 
 // surveyor reads what an inventory needs from a repository, and remembers what is expensive to read. It is safe for concurrent
@@ -36,7 +37,7 @@ type surveyor struct {
 type commitSearch struct {
 	systemID string
 	end      wal.Position
-	commit   backup.Record // zero if there was none
+	commit   feature.WALRecord // zero if there was none
 }
 
 // readInventory returns an inventory without commits and history files.
@@ -95,7 +96,7 @@ func (s *surveyor) findLastCommit(ctx context.Context, l *lineage, in stretch, e
 	search := commitSearch{systemID: l.SystemID, end: l.endOf(in)}
 	for from, length := in.to, l.segmentSize; from > floor && search.commit.LSN == 0; length *= 2 {
 		from = in.to - min(length, in.to-floor)
-		err := s.scanner.ScanWAL(ctx, s.repo, l.Branch, l.major, from, in.to, func(r backup.Record) bool {
+		err := s.scanner.ScanWAL(ctx, s.repo, l.Branch, l.major, from, in.to, func(r feature.WALRecord) bool {
 			if r.XID != 0 {
 				search.commit = r
 			}
@@ -222,7 +223,7 @@ func (s *surveyor) recoveryToRecord(ctx context.Context, inv *inventory, t backu
 			to := stretch.to
 			for _, b := range slices.Backward(stretch.backups) {
 				var matches []wal.LSN
-				err := s.scanner.ScanWAL(ctx, s.repo, l.Branch, l.major, b.Stop.LSN, to, func(r backup.Record) bool {
+				err := s.scanner.ScanWAL(ctx, s.repo, l.Branch, l.major, b.Stop.LSN, to, func(r feature.WALRecord) bool {
 					if r.XID == uint32(t.XID) && r.Name == t.Name {
 						matches = append(matches, r.LSN)
 					}

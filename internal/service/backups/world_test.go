@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -32,19 +33,19 @@ type world struct {
 	branch    backup.Branch
 	history   wal.History
 	lsn       wal.LSN
-	records   []backup.Record // the WAL of the current branch
-	inherited int             // the number of records from before the last upgrade
+	records   []feature.WALRecord // the WAL of the current branch
+	inherited int                 // the number of records from before the last upgrade
 	lastID    uint32
 	lastTL    wal.Timeline
 	// past holds the WAL of every branch as the cluster left it.
-	past map[branchID][]backup.Record
+	past map[branchID][]feature.WALRecord
 
 	manifest     Manifest
 	systems      []string
-	segments     map[segmentID][]backup.Record
+	segments     map[segmentID][]feature.WALRecord
 	historyFiles map[branchID]string
 	backups      []backup.Backup
-	contents     map[string][]backup.Record // what each backup has copied
+	contents     map[string][]feature.WALRecord // what each backup has copied
 
 	surveyor *surveyor
 	scanned  wal.LSN // how much WAL ScanWAL has read
@@ -62,8 +63,8 @@ type segmentID struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), major: 14, lsn: segmentSize + 40,
-		past: map[branchID][]backup.Record{}, segments: map[segmentID][]backup.Record{}, historyFiles: map[branchID]string{},
-		contents: map[string][]backup.Record{}}
+		past: map[branchID][]feature.WALRecord{}, segments: map[segmentID][]feature.WALRecord{}, historyFiles: map[branchID]string{},
+		contents: map[string][]feature.WALRecord{}}
 	w.surveyor = &surveyor{repo: w, scanner: w}
 	w.beginSystem()
 	return w
@@ -82,7 +83,7 @@ func (w *world) position() wal.Position { return wal.Position{Timeline: w.histor
 
 func segmentStart(lsn wal.LSN) wal.LSN { return lsn - lsn%segmentSize }
 
-func (w *world) write(r backup.Record) backup.Record {
+func (w *world) write(r feature.WALRecord) feature.WALRecord {
 	w.now = w.now.Add(time.Second)
 	r.LSN, r.Time = w.lsn, w.now
 	w.records = append(w.records, r)
@@ -90,22 +91,22 @@ func (w *world) write(r backup.Record) backup.Record {
 	return r
 }
 
-func (w *world) commit() backup.Record {
+func (w *world) commit() feature.WALRecord {
 	w.lastID++
-	return w.write(backup.Record{XID: w.lastID})
+	return w.write(feature.WALRecord{XID: w.lastID})
 }
 
 // switchWAL archives the current segment, and returns it.
 func (w *world) switchWAL() segmentID {
 	start := segmentStart(w.lsn)
 	id := segmentID{w.branch.SystemID, wal.Position{Timeline: w.history.Tip, LSN: start}}
-	w.segments[id] = slices.DeleteFunc(slices.Clone(w.records), func(r backup.Record) bool { return segmentStart(r.LSN) != start })
+	w.segments[id] = slices.DeleteFunc(slices.Clone(w.records), func(r feature.WALRecord) bool { return segmentStart(r.LSN) != start })
 	w.lsn = start + segmentSize + 40
 	return id
 }
 
 // flush archives a commit, and returns it.
-func (w *world) flush() backup.Record {
+func (w *world) flush() feature.WALRecord {
 	defer w.switchWAL()
 	return w.commit()
 }
@@ -142,7 +143,7 @@ func (w *world) fork(at wal.LSN, reason string) {
 	file := wal.HistoryFile{Timeline: w.lastTL, Content: w.history.String()}
 	w.branch.HistoryFiles = append(slices.Clone(w.branch.HistoryFiles[:len(switches)]), file)
 	w.historyFiles[w.id()] = file.Content
-	w.records = slices.DeleteFunc(slices.Clone(w.records), func(r backup.Record) bool { return r.LSN >= at })
+	w.records = slices.DeleteFunc(slices.Clone(w.records), func(r feature.WALRecord) bool { return r.LSN >= at })
 	w.lsn = at
 	require.NoError(w.t, w.manifest.advance(w.branch, w.major, w.now))
 }
@@ -167,7 +168,7 @@ func (w *world) expire(labels []string) {
 	w.backups = slices.DeleteFunc(w.backups, func(b backup.Backup) bool {
 		return slices.Contains(labels, b.Label) || slices.Contains(labels, b.Base)
 	})
-	maps.DeleteFunc(w.segments, func(id segmentID, _ []backup.Record) bool {
+	maps.DeleteFunc(w.segments, func(id segmentID, _ []feature.WALRecord) bool {
 		i := slices.IndexFunc(w.backups, func(b backup.Backup) bool { return b.SystemID == id.systemID })
 		if i < 0 {
 			return id.systemID != w.branch.SystemID
@@ -205,7 +206,7 @@ func (w *world) FetchWAL(_ context.Context, systemID, name, path string) error {
 
 // readSegment returns a segment from the newest timeline of a branch that may contain it. Like PostgreSQL, it falls back on an
 // earlier timeline, although that copy may continue with abandoned WAL.
-func (w *world) readSegment(b backup.Branch, start wal.LSN) ([]backup.Record, bool) {
+func (w *world) readSegment(b backup.Branch, start wal.LSN) ([]feature.WALRecord, bool) {
 	history, err := b.History()
 	require.NoError(w.t, err)
 	for _, s := range slices.Backward(append(history.Switches, wal.Switch{Timeline: history.Tip})) {
@@ -218,7 +219,7 @@ func (w *world) readSegment(b backup.Branch, start wal.LSN) ([]backup.Record, bo
 	return nil, false
 }
 
-func (w *world) ScanWAL(_ context.Context, _ backup.Repository, b backup.Branch, _ int, from, to wal.LSN, yield func(backup.Record) bool) error {
+func (w *world) ScanWAL(_ context.Context, _ backup.Repository, b backup.Branch, _ int, from, to wal.LSN, yield func(feature.WALRecord) bool) error {
 	w.scanned += to - from
 	for start := segmentStart(from); start < to; start += segmentSize {
 		records, ok := w.readSegment(b, start)
@@ -235,7 +236,7 @@ func (w *world) ScanWAL(_ context.Context, _ backup.Repository, b backup.Branch,
 }
 
 // restore returns the records that a recovery to a time or an LSN ends up with.
-func (w *world) restore(r backup.Recovery) ([]backup.Record, error) {
+func (w *world) restore(r backup.Recovery) ([]feature.WALRecord, error) {
 	if !hasLabel(w.backups, cmp.Or(r.Backup.Base, r.Backup.Label)) {
 		return nil, errors.New("the backup is gone")
 	}

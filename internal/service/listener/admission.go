@@ -29,7 +29,7 @@ const (
 	// pollInterval is how often the members' rules are read in the absence of clients. It is also the timeout of a read.
 	pollInterval = 2 * time.Second
 	// admitTimeout is how long a client waits for rules. It allows for a read in progress and the next one. It must be less
-	// than the time for which postgres.AccessChecker reports a replaced version.
+	// than the time for which feature.AccessChecker reports a replaced version.
 	admitTimeout = 2 * pollInterval
 	// rereadBackoff applies while a client waits for rules that are unknown, as between a change of the file and the reload.
 	rereadBackoff = 100 * time.Millisecond

@@ -6,19 +6,19 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // LocalRules provides the rules of this member's pg_hba.conf to the listeners of all members.
 type LocalRules struct {
-	access postgres.AccessChecker
+	access feature.AccessChecker
 	// reading admits one read at a time. Otherwise a stalled disk would block another thread with every poll.
 	reading chan struct{}
 }
 
 // NewLocalRules returns the rules of the given controller. It does no I/O.
-func NewLocalRules(access postgres.AccessChecker) *LocalRules {
+func NewLocalRules(access feature.AccessChecker) *LocalRules {
 	return &LocalRules{access: access, reading: make(chan struct{}, 1)}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -14,33 +15,33 @@ import (
 // planner turns the target of one request into a recovery.
 type planner struct {
 	backups  Backups
-	copier   backup.Copier
+	copier   feature.Copier
 	progress func(string)
 }
 
 // plan returns the recovery for a copy, and the drop that its request names.
-func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, backup.Drop, error) {
+func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, feature.Drop, error) {
 	requested := c.Request.RestoreTarget
 	target := requested.Target
 	switch {
 	case !c.DroppedAt.IsZero(): // The search has succeeded before a restart.
-		return c.Recovery, backup.Drop{Target: c.Recovery.Target, At: c.DroppedAt, IsDatabase: c.DroppedDatabase}, nil
+		return c.Recovery, feature.Drop{Target: c.Recovery.Target, At: c.DroppedAt, IsDatabase: c.DroppedDatabase}, nil
 	case requested.Ago != 0:
 		target.Time = c.RequestedAt.Add(-requested.Ago).Truncate(time.Microsecond)
 	}
 	p.progress("choosing a backup")
 	r, err := p.backups.PlanRecovery(ctx, target, p.progress)
 	if err != nil || requested.BeforeDrop == "" {
-		return r, backup.Drop{}, err
+		return r, feature.Drop{}, err
 	}
 	return p.findDrop(ctx, r, requested.Database, requested.BeforeDrop)
 }
 
 // findDrop searches the WAL after the backup of latest, and then that between the older backups, newest first.
-func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, name string) (backup.Recovery, backup.Drop, error) {
+func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, name string) (backup.Recovery, feature.Drop, error) {
 	repo, err := p.backups.OpenRepository(ctx)
 	if err != nil {
-		return backup.Recovery{}, backup.Drop{}, err
+		return backup.Recovery{}, feature.Drop{}, err
 	}
 	defer func() { _ = repo.Close() }()
 	progress := func(step string) { p.progress("searching for the drop: " + step) }
@@ -67,7 +68,7 @@ func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database,
 			err = &api.Refusal{Text: text}
 		}
 		if err != nil {
-			return backup.Recovery{}, backup.Drop{}, err
+			return backup.Recovery{}, feature.Drop{}, err
 		}
 		r.ArchiveEnd = searchedFrom.Stop.LSN
 	}

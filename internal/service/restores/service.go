@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -35,7 +36,7 @@ type Config struct {
 	Member  string
 	Dir     string // for the saved requests; it is created when the first one arrives
 	Backups Backups
-	Copier  backup.Copier
+	Copier  feature.Copier
 	Log     *slog.Logger
 }
 
@@ -140,7 +141,7 @@ func (s *Service) sweep(ctx context.Context) {
 		}
 	}
 	for _, c := range copies {
-		if c.Purpose == backup.PurposeInspect && s.jobs[c.ID] == nil {
+		if c.Purpose == feature.PurposeInspect && s.jobs[c.ID] == nil {
 			unwanted = append(unwanted, c.ID)
 		}
 	}
@@ -159,7 +160,7 @@ func (s *Service) sweep(ctx context.Context) {
 }
 
 // observeCopies updates the jobs whose copies were ready, which may have been restarted or removed. It returns all copies.
-func (s *Service) observeCopies(ctx context.Context) []backup.Copy {
+func (s *Service) observeCopies(ctx context.Context) []feature.Copy {
 	// A job that becomes ready later may be missing from the list of copies.
 	var ready []*job
 	s.mu.Lock()
@@ -177,7 +178,7 @@ func (s *Service) observeCopies(ctx context.Context) []backup.Copy {
 	}
 	for _, j := range ready {
 		s.update(j, func(r *record) {
-			switch i := slices.IndexFunc(copies, func(c backup.Copy) bool { return c.ID == r.ID }); {
+			switch i := slices.IndexFunc(copies, func(c feature.Copy) bool { return c.ID == r.ID }); {
 			case r.State != api.CopyReady:
 			case i < 0:
 				r.fail("the copy is gone, for example because its disk was nearly full; see the member's log")

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
-	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // maxAttempts limits how often a restore is begun, because it may be the reason for the member's restarts.
@@ -48,14 +48,14 @@ func (s *Service) work(ctx context.Context, j *job, r record) {
 	})
 }
 
-func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (backup.Copy, error) {
+func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (feature.Copy, error) {
 	if r.Attempts > 0 {
 		if err := s.Copier.RemoveCopy(ctx, r.ID); err != nil {
-			return backup.Copy{}, err
+			return feature.Copy{}, err
 		}
 	}
 	if r.Attempts >= maxAttempts {
-		return backup.Copy{}, fmt.Errorf("the member was restarted %d times during the restore", r.Attempts)
+		return feature.Copy{}, fmt.Errorf("the member was restarted %d times during the restore", r.Attempts)
 	}
 	s.update(j, func(r *record) { r.Attempts++ })
 
@@ -68,7 +68,7 @@ func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (backup.
 	p := planner{backups: s.Backups, copier: s.Copier, progress: progress}
 	recovery, drop, err := p.plan(ctx, r.Copy)
 	if err != nil {
-		return backup.Copy{}, err
+		return feature.Copy{}, err
 	}
 	s.update(j, func(r *record) {
 		r.Recovery = recovery
@@ -80,14 +80,14 @@ func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (backup.
 		}
 	})
 	if r.Request.PlanOnly {
-		return backup.Copy{}, nil
+		return feature.Copy{}, nil
 	}
 
 	repo, err := s.Backups.OpenRepository(ctx)
 	if err != nil {
-		return backup.Copy{}, err
+		return feature.Copy{}, err
 	}
 	defer func() { _ = repo.Close() }()
-	restored, err := s.Copier.CreateCopy(ctx, r.ID, backup.PurposeInspect, repo, recovery, progress)
+	restored, err := s.Copier.CreateCopy(ctx, r.ID, feature.PurposeInspect, repo, recovery, progress)
 	return restored, s.Backups.ExplainFailure(ctx, repo, recovery, err)
 }

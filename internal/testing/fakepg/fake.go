@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -52,7 +53,7 @@ type FakeState struct {
 	Partitioned     bool              // the replica cannot reach its upstream
 	Hung            bool              // the server is running but does not respond
 	Disks           []postgres.Disk
-	Indicators      *postgres.Indicators
+	Indicators      *feature.Indicators
 	StartFailure    string             // if set, the server exits at startup with this message
 	Slots           map[string]wal.LSN // physical slots
 	LogicalSlots    map[string]wal.LSN
@@ -70,7 +71,7 @@ type FakeState struct {
 	StartupDelay time.Duration // time from Launch until the server responds
 	NextSystemID string        // the system identifier that Initdb assigns
 	Version      int
-	Upgrade      postgres.UpgradeState
+	Upgrade      feature.UpgradeState
 }
 
 // Call records one call of a Fake's method.

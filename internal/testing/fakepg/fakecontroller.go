@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -24,8 +25,7 @@ func (f *Fake) Paths() postgres.Paths {
 // Capabilities implements postgres.Controller. A Fake has all of them except WALTail, TransferWAL and WatchExits.
 func (f *Fake) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(f)
-	caps.Prewarm = f
-	caps.Upgrade = f
+	caps.Features = feature.Capabilities{Prewarm: f, Upgrade: f}
 	return caps
 }
 
@@ -75,8 +75,7 @@ func (f *Fake) observe(err error) postgres.Status {
 	streaming := f.catchUpWithUpstream()
 	s := &f.state
 	st.Data, st.DataErr, st.Disks = s.Data, s.DataErr, s.Disks
-	st.Indicators = s.Indicators
-	st.Upgrade = s.Upgrade
+	st.Features = feature.Status{Upgrade: s.Upgrade, Indicators: s.Indicators}
 	if s.Data == postgres.DataReady || s.Data == postgres.DataInterrupted {
 		at := wal.Position{Timeline: s.Timeline, LSN: s.LSN}
 		st.Control = postgres.Control{
@@ -275,15 +274,15 @@ func (f *Fake) UnblockReplay(context.Context) {}
 // ExpediteShutdown implements postgres.ShutdownExpediter: a Fake has no processes that could delay a shutdown.
 func (f *Fake) ExpediteShutdown(context.Context, postgres.ShutdownPlan) []string { return nil }
 
-// HotPages implements postgres.Prewarmer: a Fake has no shared buffers.
+// HotPages implements feature.Prewarmer: a Fake has no shared buffers.
 func (f *Fake) HotPages(context.Context) ([]byte, error) { return nil, nil }
 
-// LoadPages implements postgres.Prewarmer.
-func (f *Fake) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
+// LoadPages implements feature.Prewarmer.
+func (f *Fake) LoadPages(ctx context.Context, _ []byte, _ feature.LoadOptions) (postgres.Warmth, error) {
 	return postgres.Warmth{}, f.recordCallAndInjectFaults(ctx, "LoadPages", "")
 }
 
-// CleanUpPrewarm implements postgres.Prewarmer.
+// CleanUpPrewarm implements feature.Prewarmer.
 func (f *Fake) CleanUpPrewarm(context.Context) error { return nil }
 
 // CheckWALAvailable implements postgres.WALInspector. It succeeds unless FailMethod has set an error.

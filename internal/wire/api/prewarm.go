@@ -16,7 +16,7 @@ type PrewarmRequest struct {
 	Leader    string  `json:"leader"`  // the sender
 	Seconds   float64 `json:"seconds"` // how long the leader waits for the response
 	Throttled bool    `json:"throttled,omitempty"`
-	Pages     []byte  `json:"pages"` // the result of postgres.Prewarmer.HotPages
+	Pages     []byte  `json:"pages"` // the result of feature.Prewarmer.HotPages
 }
 
 // Warmth is a standby's latest measurement of how much of the primary's hot set it has in its shared buffers.

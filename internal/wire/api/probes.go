@@ -3,8 +3,8 @@ package api
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -13,24 +13,24 @@ const ProbesPath = "/probes"
 
 // The probes that the agent runs in addition to those of PostgreSQL.
 const (
-	ProbeState   postgres.ProbeKind = "state"    // a durable write to the state directory
-	ProbeGuard   postgres.ProbeKind = "guard"    // a request to the guard
-	ProbeAPI     postgres.ProbeKind = "api"      // a request to the REST API of the target member
-	ProbeDCSPeer postgres.ProbeKind = "dcs_peer" // a connection to the DCS server on the target member or witness
-	ProbeRoute   postgres.ProbeKind = "route"    // the CheckRoute function of the target callback
+	ProbeState   feature.ProbeKind = "state"    // a durable write to the state directory
+	ProbeGuard   feature.ProbeKind = "guard"    // a request to the guard
+	ProbeAPI     feature.ProbeKind = "api"      // a request to the REST API of the target member
+	ProbeDCSPeer feature.ProbeKind = "dcs_peer" // a connection to the DCS server on the target member or witness
+	ProbeRoute   feature.ProbeKind = "route"    // the CheckRoute function of the target callback
 )
 
 // Probes holds the results of the tests that a member runs on request.
 type Probes struct {
-	Member  string                 `json:"member"`
-	Results []postgres.ProbeResult `json:"results"`
+	Member  string                `json:"member"`
+	Results []feature.ProbeResult `json:"results"`
 }
 
 // UnreachableMembers returns the members whose REST API or DCS server could not be reached.
 func (p Probes) UnreachableMembers() (names []string) {
 	for _, r := range p.Results {
 		isLink := r.Kind == ProbeAPI || r.Kind == ProbeDCSPeer
-		if isLink && r.Outcome == postgres.ProbeFailed && !slices.Contains(names, r.Target) {
+		if isLink && r.Outcome == feature.ProbeFailed && !slices.Contains(names, r.Target) {
 			names = append(names, r.Target)
 		}
 	}
@@ -41,9 +41,9 @@ func (p Probes) UnreachableMembers() (names []string) {
 // promotion needs the guard, the last WAL segment, and a new session of the agent. A login that has only timed out does not count.
 func (p Probes) PromotionObstacle() problem.Problem {
 	for _, r := range p.Results {
-		refusesAgent := r.Kind == postgres.ProbeLogin && r.Target == "" && r.SQLState != ""
-		isNeeded := refusesAgent || r.Kind == postgres.ProbeWAL || r.Kind == ProbeGuard
-		if isNeeded && r.Outcome == postgres.ProbeFailed {
+		refusesAgent := r.Kind == feature.ProbeLogin && r.Target == "" && r.SQLState != ""
+		isNeeded := refusesAgent || r.Kind == feature.ProbeWAL || r.Kind == ProbeGuard
+		if isNeeded && r.Outcome == feature.ProbeFailed {
 			return problem.Problem{Code: problemcode.PromotionBlocked, Cause: r.Error, Remedy: r.Remedy}
 		}
 	}
@@ -51,13 +51,13 @@ func (p Probes) PromotionObstacle() problem.Problem {
 }
 
 // FailedReplication returns the result of the replication connection to a member, if it has failed.
-func (p Probes) FailedReplication(to string) (_ postgres.ProbeResult, failed bool) {
+func (p Probes) FailedReplication(to string) (_ feature.ProbeResult, failed bool) {
 	for _, r := range p.Results {
-		if r.Kind == postgres.ProbeReplication && r.Target == to {
-			return r, r.Outcome == postgres.ProbeFailed
+		if r.Kind == feature.ProbeReplication && r.Target == to {
+			return r, r.Outcome == feature.ProbeFailed
 		}
 	}
-	return postgres.ProbeResult{}, false
+	return feature.ProbeResult{}, false
 }
 
 // WithProbes returns a copy of a with the member's probe results. If the member has run its probes, they also replace

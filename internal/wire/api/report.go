@@ -8,6 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -110,7 +111,7 @@ type Report struct {
 	// LastCrash is the last crash of PostgreSQL during this run of the agent, or zero.
 	LastCrash Crash
 	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.
-	FailedProbes []postgres.ProbeResult
+	FailedProbes []feature.ProbeResult
 	// Store holds the DCS client's statistics, or nil if they are unavailable.
 	Store *dcs.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -102,7 +103,7 @@ type PgregentStatus struct {
 	Fence    Fence              `json:"fence"`
 	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
 	// Subscriptions lists the enabled subscriptions. Only forecasts use it.
-	Subscriptions []postgres.Subscription `json:"subscriptions,omitempty"`
+	Subscriptions []feature.Subscription `json:"subscriptions,omitempty"`
 	// Warmth is how many of the primary's hot pages are in this standby's shared buffers. It is nil unless the standby
 	// has recently loaded them.
 	Warmth *Warmth `json:"warmth,omitempty"`

@@ -3,11 +3,11 @@ package api
 import (
 	"slices"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 )
 
 // SubscriptionNames returns the sorted names of the subscriptions.
-func SubscriptionNames(subscriptions []postgres.Subscription) (names []string) {
+func SubscriptionNames(subscriptions []feature.Subscription) (names []string) {
 	for _, s := range subscriptions {
 		names = append(names, s.Name)
 	}

@@ -4,14 +4,15 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
 // VerifyOptions returns the options with which this member verifies its data. A standby is compared with the leader. The
 // leader is compared with the running standbys, except those tagged nofailover, whose replay may be delayed.
-func (r *Report) VerifyOptions() (postgres.VerifyOptions, error) {
-	options := postgres.VerifyOptions{MaxRate: r.Cluster.Config.DeepCheckRate}
+func (r *Report) VerifyOptions() (feature.VerifyOptions, error) {
+	options := feature.VerifyOptions{MaxRate: r.Cluster.Config.DeepCheckRate}
 	leader := r.Cluster.Leader.Name
 	if leader == "" {
 		return options, errors.New("the cluster has no leader")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -29,10 +30,9 @@ func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/d
 
 func (c *controller) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(c)
-	caps.Prewarm = c
 	caps.WALTail = c
 	caps.TransferWAL = c
-	caps.Upgrade = c
+	caps.Features = feature.Capabilities{Prewarm: c, Upgrade: c}
 	caps.WatchExits = c
 	return caps
 }
@@ -85,9 +85,9 @@ func (c *controller) Observe(ctx context.Context) postgres.Status {
 
 // observe returns the current status of the server and its data directory.
 func (n *Node) observe(connErr error) postgres.Status {
-	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning, Upgrade: n.upgrade.UpgradeState,
-		Replacement: n.replacement.Replacement,
-		Disks:       []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
+	s := postgres.Status{At: n.clock(), Data: n.disk.dataState, Err: postgres.ErrNotRunning,
+		Features: feature.Status{Upgrade: n.upgrade.UpgradeState, Replacement: n.replacement.Replacement},
+		Disks:    []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
 	if n.postgresFault == faultDegraded {
 		s.Problems = []problem.Problem{{Code: problemcode.WorseThanLeader, Cause: "a locale is missing"}}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -24,7 +25,7 @@ func (c *controller) HotPages(context.Context) ([]byte, error) {
 }
 
 // LoadPages ignores its time limit, as a server whose storage hangs would.
-func (c *controller) LoadPages(ctx context.Context, _ []byte, _ postgres.LoadOptions) (postgres.Warmth, error) {
+func (c *controller) LoadPages(ctx context.Context, _ []byte, _ feature.LoadOptions) (postgres.Warmth, error) {
 	c.a.checkSchedulerYielded("Controller.LoadPages")
 	n := c.n
 	n.w.logf(n, "postgres: loading the hot pages")

@@ -11,9 +11,9 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -27,14 +27,14 @@ type restoreRequest struct {
 
 // replacement is a node's durable state in a restore in place.
 type replacement struct {
-	backup.Replacement
+	feature.Replacement
 	copy disk
 }
 
 // abandonInstallation is called before a clone overwrites whatever an installation has moved into place.
 func (r *replacement) abandonInstallation() {
-	if r.Phase == backup.ReplacementInstalling {
-		r.Replacement = backup.Replacement{ID: r.ID, Phase: backup.ReplacementStaged}
+	if r.Phase == feature.ReplacementInstalling {
+		r.Replacement = feature.Replacement{ID: r.ID, Phase: feature.ReplacementStaged}
 	}
 }
 
@@ -147,17 +147,17 @@ var errRestorePhase = errors.New("the copy is not in the required phase of the r
 
 func (r restorer) Request() planned.RestoreRequest { return r.n.w.restoreRequest.RestoreRequest }
 
-func (r restorer) Stage(ctx context.Context, id string, _ func(string)) (backup.Copy, error) {
+func (r restorer) Stage(ctx context.Context, id string, _ func(string)) (feature.Copy, error) {
 	r.a.checkSchedulerYielded("Restorer.Stage")
 	local, target := &r.n.replacement, r.n.w.restoreRequest.target
 	if local.ID != id || local.copy.walTip == nil {
-		*local = replacement{Replacement: backup.Replacement{ID: id, Phase: backup.ReplacementStaged}}
+		*local = replacement{Replacement: feature.Replacement{ID: id, Phase: feature.ReplacementStaged}}
 		if err := r.step(ctx, "restore-stage", time.Second); err != nil {
-			return backup.Copy{}, err
+			return feature.Copy{}, err
 		}
 		local.copy.walTip = target
 	}
-	return backup.Copy{Position: local.copy.walTip.position()}, nil
+	return feature.Copy{Position: local.copy.walTip.position()}, nil
 }
 
 func (r restorer) Fork(ctx context.Context, id string, used wal.Timeline) error {
@@ -169,7 +169,7 @@ func (r restorer) Fork(ctx context.Context, id string, used wal.Timeline) error 
 	if local.ID != id || local.copy.walTip == nil || w.restoreRequest.ID != id {
 		return errRestorePhase
 	}
-	if local.Phase == backup.ReplacementStaged {
+	if local.Phase == feature.ReplacementStaged {
 		fork := local.copy.walTip.fork(max(r.n.disk.newestTimeline, used) + 1)
 		switches := fork.branch.history.Switches
 		switches[len(switches)-1].PromotionID = cluster.RestorePromotionID(id)
@@ -180,7 +180,7 @@ func (r restorer) Fork(ctx context.Context, id string, used wal.Timeline) error 
 }
 
 func (r *replacement) markForked(fork *walRecord, wasPrimary bool) {
-	r.Phase, r.History, r.End = backup.ReplacementForked, fork.branch.history, fork.position()
+	r.Phase, r.History, r.End = feature.ReplacementForked, fork.branch.history, fork.position()
 	r.copy = disk{dataState: postgres.DataReady, walTip: fork, wasPrimary: wasPrimary, cleanlyShutDown: true,
 		newestTimeline: fork.branch.tli, checkpointTimeline: fork.branch.tli, standbySignal: true}
 }
@@ -222,20 +222,20 @@ func (r restorer) Install(ctx context.Context, id string) error {
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case local.ID != id || local.Phase != backup.ReplacementForked && local.Phase != backup.ReplacementInstalling:
+	case local.ID != id || local.Phase != feature.ReplacementForked && local.Phase != feature.ReplacementInstalling:
 		return errRestorePhase
 	case !slices.Contains(w.oracle.committedForks, local.copy.walTip):
 		w.reportViolation("I27", "%s installs the copy of a restore that was not committed", n.host)
 	case n.disk.walTip.contains(local.copy.walTip):
 		w.reportViolation("I27", "%s replaces its data at %s with an older copy", n.host, formatPosition(n.disk.walTip))
 	}
-	local.Phase = backup.ReplacementInstalling
+	local.Phase = feature.ReplacementInstalling
 	n.disk = disk{dataState: postgres.DataInterrupted, syncStandbyNames: n.disk.syncStandbyNames}
 	if err := r.step(ctx, "restore-install", 50*time.Millisecond); err != nil {
 		return err
 	}
 	local.copy.syncStandbyNames = n.disk.syncStandbyNames
-	local.Phase, n.disk = backup.ReplacementInstalled, local.copy
+	local.Phase, n.disk = feature.ReplacementInstalled, local.copy
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -17,7 +18,7 @@ import (
 
 // localUpgrade is a node's durable state in a major upgrade.
 type localUpgrade struct {
-	postgres.UpgradeState
+	feature.UpgradeState
 	oldDisk disk // the data directory from before pg_upgrade or the relinking
 	newDisk disk // from UpgradeLinked on
 }
@@ -81,20 +82,20 @@ func (c *controller) step(ctx context.Context, name string, d time.Duration) err
 
 var errUpgradePhase = errors.New("the data directory is not in the required phase of the upgrade")
 
-func (c *controller) CheckUpgrade(ctx context.Context, _ postgres.UpgradeTarget) (postgres.UpgradeCheck, error) {
+func (c *controller) CheckUpgrade(ctx context.Context, _ feature.UpgradeTarget) (feature.UpgradeCheck, error) {
 	c.a.checkSchedulerYielded("Controller.CheckUpgrade")
-	return postgres.UpgradeCheck{Outage: 3 * time.Second}, c.step(ctx, "upgrade-check", time.Second)
+	return feature.UpgradeCheck{Outage: 3 * time.Second}, c.step(ctx, "upgrade-check", time.Second)
 }
 
-func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
+func (c *controller) PrepareUpgrade(ctx context.Context, id string, _ feature.UpgradeTarget) error {
 	c.a.checkSchedulerYielded("Controller.PrepareUpgrade")
 	if err := c.step(ctx, "upgrade-prepare", 200*time.Millisecond); err != nil {
 		return err
 	}
-	if p := c.n.upgrade.Phase; p != postgres.UpgradeNone && p != postgres.UpgradePrepared {
+	if p := c.n.upgrade.Phase; p != feature.UpgradeNone && p != feature.UpgradePrepared {
 		return errUpgradePhase
 	}
-	c.n.upgrade = localUpgrade{UpgradeState: postgres.UpgradeState{Phase: postgres.UpgradePrepared, ID: id}}
+	c.n.upgrade = localUpgrade{UpgradeState: feature.UpgradeState{Phase: feature.UpgradePrepared, ID: id}}
 	return nil
 }
 
@@ -105,27 +106,27 @@ func (c *controller) DrainSlots(ctx context.Context) error {
 
 // isPreparedFor reports whether the node is stopped and prepared for the upgrade with the given ID.
 func (n *Node) isPreparedFor(id string) bool {
-	return n.upgrade.Phase == postgres.UpgradePrepared && n.upgrade.ID == id && n.pg.state == pgStopped &&
+	return n.upgrade.Phase == feature.UpgradePrepared && n.upgrade.ID == id && n.pg.state == pgStopped &&
 		n.disk.dataState == postgres.DataReady
 }
 
-func (c *controller) UpgradePrimary(ctx context.Context, id string) (postgres.UpgradeResult, error) {
+func (c *controller) UpgradePrimary(ctx context.Context, id string) (feature.UpgradeResult, error) {
 	c.a.checkSchedulerYielded("Controller.UpgradePrimary")
 	n, w := c.n, c.n.w
 	if !n.isPreparedFor(id) || !n.disk.cleanlyShutDown || !n.disk.wasPrimary {
-		return postgres.UpgradeResult{}, errUpgradePhase
+		return feature.UpgradeResult{}, errUpgradePhase
 	}
 	u, checkpoint := &n.upgrade, n.disk.walTip
-	u.Phase, u.oldDisk, n.disk = postgres.UpgradeLinking, n.disk, disk{syncStandbyNames: n.disk.syncStandbyNames}
+	u.Phase, u.oldDisk, n.disk = feature.UpgradeLinking, n.disk, disk{syncStandbyNames: n.disk.syncStandbyNames}
 	u.oldDisk.walTip = checkpoint.append(shutdownCheckpointSize) // pg_upgrade starts the old server once more.
 	if err := c.step(ctx, "pg_upgrade", 2*time.Second); err != nil {
-		return postgres.UpgradeResult{}, err
+		return feature.UpgradeResult{}, err
 	}
 	w.systemIDCount++
 	sysid := strconv.FormatUint(7_000_000_000_000_000_000+w.systemIDCount, 10)
 	u.newDisk = disk{dataState: postgres.DataReady, walTip: checkpoint.firstRecordAfterUpgrade(sysid), wasPrimary: true, cleanlyShutDown: true,
 		newestTimeline: 1, checkpointTimeline: 1, standbySignal: true, syncStandbyNames: n.disk.syncStandbyNames}
-	u.Phase, u.Result = postgres.UpgradeLinked, postgres.UpgradeResult{SystemID: sysid, Checkpoint: checkpoint.position()}
+	u.Phase, u.Result = feature.UpgradeLinked, feature.UpgradeResult{SystemID: sysid, Checkpoint: checkpoint.position()}
 	return u.Result, nil
 }
 
@@ -174,13 +175,13 @@ func (c *controller) RelinkStandby(ctx context.Context, id string, stream io.Rea
 		return errUpgradePhase
 	}
 	if !n.disk.cleanlyShutDown || n.disk.walTip != s.source.newDisk.walTip.parent {
-		return postgres.ErrNotAtCheckpoint
+		return feature.ErrNotAtCheckpoint
 	}
 	if err := c.step(ctx, "relink", 300*time.Millisecond); err != nil {
 		return err
 	}
 	u := &n.upgrade
-	u.Phase, u.Result, u.oldDisk, u.newDisk, n.disk = postgres.UpgradeLinked, s.source.Result, n.disk, s.source.newDisk, disk{}
+	u.Phase, u.Result, u.oldDisk, u.newDisk, n.disk = feature.UpgradeLinked, s.source.Result, n.disk, s.source.newDisk, disk{}
 	u.newDisk.wasPrimary = false
 	return nil
 }
@@ -189,26 +190,26 @@ func (c *controller) CommitUpgrade(ctx context.Context, id string) error {
 	c.a.checkSchedulerYielded("Controller.CommitUpgrade")
 	u := &c.n.upgrade
 	switch {
-	case u.ID == id && u.Phase == postgres.UpgradeCommitted:
+	case u.ID == id && u.Phase == feature.UpgradeCommitted:
 		return nil
-	case u.ID != id || u.Phase != postgres.UpgradeLinked && u.Phase != postgres.UpgradeCommitting:
+	case u.ID != id || u.Phase != feature.UpgradeLinked && u.Phase != feature.UpgradeCommitting:
 		return errUpgradePhase
 	}
-	u.Phase = postgres.UpgradeCommitting
+	u.Phase = feature.UpgradeCommitting
 	if err := c.step(ctx, "upgrade-commit", 50*time.Millisecond); err != nil {
 		return err
 	}
-	u.Phase, c.n.disk = postgres.UpgradeCommitted, u.newDisk
+	u.Phase, c.n.disk = feature.UpgradeCommitted, u.newDisk
 	return nil
 }
 
-func (c *controller) UpgradeByClone(ctx context.Context, id string, _ postgres.UpgradeTarget) error {
+func (c *controller) UpgradeByClone(ctx context.Context, id string, _ feature.UpgradeTarget) error {
 	c.a.checkSchedulerYielded("Controller.UpgradeByClone")
 	n := c.n
 	if n.pg.state != pgStopped {
 		return errPortInUse
 	}
-	n.upgrade = localUpgrade{UpgradeState: postgres.UpgradeState{Phase: postgres.UpgradeCommitting, ID: id},
+	n.upgrade = localUpgrade{UpgradeState: feature.UpgradeState{Phase: feature.UpgradeCommitting, ID: id},
 		oldDisk: n.disk, newDisk: disk{dataState: postgres.DataInterrupted}}
 	n.disk = disk{}
 	return c.CommitUpgrade(ctx, id)
@@ -218,10 +219,10 @@ func (c *controller) RollBackUpgrade(ctx context.Context) error {
 	c.a.checkSchedulerYielded("Controller.RollBackUpgrade")
 	n := c.n
 	switch n.upgrade.Phase {
-	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
-		return postgres.ErrUpgradeCommitted
-	case postgres.UpgradeLinking, postgres.UpgradeLinked:
-		n.upgrade.Phase = postgres.UpgradeLinking
+	case feature.UpgradeCommitting, feature.UpgradeCommitted:
+		return feature.ErrUpgradeCommitted
+	case feature.UpgradeLinking, feature.UpgradeLinked:
+		n.upgrade.Phase = feature.UpgradeLinking
 		if err := c.step(ctx, "upgrade-rollback", 100*time.Millisecond); err != nil {
 			return err
 		}
@@ -238,7 +239,7 @@ func (c *controller) RunPostUpgradeMaintenance(ctx context.Context) ([]string, e
 
 func (c *controller) RemoveOldVersion(context.Context) error {
 	c.a.checkSchedulerYielded("Controller.RemoveOldVersion")
-	if p := c.n.upgrade.Phase; p != postgres.UpgradeNone && p != postgres.UpgradeCommitted {
+	if p := c.n.upgrade.Phase; p != feature.UpgradeNone && p != feature.UpgradeCommitted {
 		return errUpgradePhase
 	}
 	c.n.upgrade = localUpgrade{}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // upgradeWithFault runs an upgrade under load, injects a fault after the given time, and returns how the upgrade ended.
@@ -40,7 +40,7 @@ func upgradeWithFault(t *testing.T, seed int, settings string, after time.Durati
 			require.Equal(t, u.NewSystemID, n.disk.walTip.branch.sysid, script)
 		} else {
 			require.Equal(t, u.OldSystemID, n.disk.walTip.branch.sysid, script)
-			require.Equal(t, postgres.UpgradeNone, n.upgrade.Phase, script)
+			require.Equal(t, feature.UpgradeNone, n.upgrade.Phase, script)
 		}
 	}
 	return u.State

@@ -401,7 +401,7 @@ func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control
 	}
 }
 
-// ArchiveLastWAL implements backup.Replacer, which documents it.
+// ArchiveLastWAL implements feature.Replacer, which documents it.
 //
 // With archiving on, a shutdown switches to a new segment before it writes its checkpoint. That segment is not archived. It
 // holds no data, and the primary would continue it if the restore is abandoned, and could then never archive it.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -19,14 +18,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Config holds the options of a Bootstrapper. Unless noted, local.Config documents them.
 type Config struct {
-	// Recover is copies.Copier.RecoverDataDir.
-	Recover func(ctx context.Context, repo backup.Repository, r backup.Recovery, next wal.Timeline) (backup.Copy, error)
-
 	Scope                string
 	CustomConf           string
 	Port                 int // the port of local.Config.Listen

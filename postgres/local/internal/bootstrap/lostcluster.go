@@ -7,8 +7,8 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -22,43 +22,33 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// LostCluster is local.LostCluster, which documents it.
-type LostCluster struct {
-	Method      postgres.Method
-	Repository  backup.Repository
-	Recovery    backup.Recovery
-	Timeline    wal.Timeline
-	PromotionID string
+// LostClusterRestorer implements feature.LostClusterRestorer.
+type LostClusterRestorer struct {
+	*Bootstrapper
+	// Recover is copies.Copier.RecoverDataDir.
+	Recover func(ctx context.Context, repo backup.Repository, r backup.Recovery, next wal.Timeline) (feature.Copy, error)
 }
 
-// RestoredCluster is local.RestoredCluster, which documents it.
-type RestoredCluster struct {
-	Fork                  wal.Position
-	LastCommitAt          time.Time
-	DisabledSubscriptions []string
-	Warning               string
-}
-
-// method returns the bootstrap method that restores the chosen backup, and keeps its system identifier.
-func (l LostCluster) method() postgres.Method {
+// restoreMethod returns the bootstrap method that restores the chosen backup, and keeps its system identifier.
+func restoreMethod(l feature.LostCluster) postgres.Method {
 	section := map[string]any{"same_cluster": true, "options": []any{"set=" + l.Recovery.Backup.Label}}
 	maps.Copy(section, l.Method.Section)
 	return postgres.Method{Name: l.Method.Name, Section: section}
 }
 
-// CheckLostCluster implements local.Server.CheckLostCluster, which documents it.
-func (b *Bootstrapper) CheckLostCluster(ctx context.Context, l LostCluster) error {
-	return b.cloner.CheckRestoreWithBackRest(ctx, l.method())
+// CheckLostCluster implements feature.LostClusterRestorer.
+func (b LostClusterRestorer) CheckLostCluster(ctx context.Context, l feature.LostCluster) error {
+	return b.cloner.CheckRestoreWithBackRest(ctx, restoreMethod(l))
 }
 
-// RestoreLostCluster implements local.Server.RestoreLostCluster, which documents it.
-func (b *Bootstrapper) RestoreLostCluster(ctx context.Context, l LostCluster,
-	progress func(postgres.Progress)) (result RestoredCluster, err error) {
+// RestoreLostCluster implements feature.LostClusterRestorer.
+func (b LostClusterRestorer) RestoreLostCluster(ctx context.Context, l feature.LostCluster,
+	progress func(postgres.Progress)) (result feature.RestoredCluster, err error) {
 	defer op.WrapError(&err, "restore backup "+l.Recovery.Backup.Label)
 	if err := b.checkSafeToInitdb(); err != nil {
 		return result, err
 	}
-	m := l.method()
+	m := restoreMethod(l)
 	err = b.fillFromBackup(ctx, m, progress, func(ownConfig bool, progress func(postgres.Progress)) (clone.ExternalDirs, error) {
 		_, external, err := b.cloner.RestoreWithBackRest(ctx, m, progress)
 		if err == nil {
@@ -73,40 +63,40 @@ func (b *Bootstrapper) RestoreLostCluster(ctx context.Context, l LostCluster,
 }
 
 // recoverAlongBranch recovers the backup in the data directory like a restored copy, and promotes it.
-func (b *Bootstrapper) recoverAlongBranch(ctx context.Context, l LostCluster, ownConfig bool) (RestoredCluster, error) {
+func (b LostClusterRestorer) recoverAlongBranch(ctx context.Context, l feature.LostCluster, ownConfig bool) (feature.RestoredCluster, error) {
 	// ALTER SYSTEM would override the settings that keep the restored cluster from archiving.
 	set := pgconf.ReadAutoConf(b.dir.Path)
 	maps.DeleteFunc(set, func(name, _ string) bool { return strings.HasPrefix(name, "archive_") })
 	if _, err := atomicfile.WriteIfChanged(b.dir.Join("postgresql.auto.conf"), []byte(pgconf.FormatAutoConf(set)), b.dir.FileMode()); err != nil {
-		return RestoredCluster{}, err
+		return feature.RestoredCluster{}, err
 	}
-	recovered, err := b.cfg.Recover(ctx, l.Repository, l.Recovery, l.Timeline)
+	recovered, err := b.Recover(ctx, l.Repository, l.Recovery, l.Timeline)
 	if err != nil {
-		return RestoredCluster{}, err
+		return feature.RestoredCluster{}, err
 	}
 	from := recovered.Position.Timeline
 	if err := timelines.LabelNextPromotion(b.dir, from, l.PromotionID); err != nil {
-		return RestoredCluster{}, err
+		return feature.RestoredCluster{}, err
 	}
 	// The WAL in pg_wal ends at the target, so the server needs neither a target nor an archive.
 	promotion := clone.Recovery{Parameters: map[string]string{"recovery_target_timeline": fmt.Sprint(uint32(from))}}
-	if err := b.recoverBackupAsNewCluster(ctx, l.method(), ownConfig, promotion); err != nil {
-		return RestoredCluster{}, err
+	if err := b.recoverBackupAsNewCluster(ctx, restoreMethod(l), ownConfig, promotion); err != nil {
+		return feature.RestoredCluster{}, err
 	}
 	// The mark tells the backups that the original's later commits are on an abandoned branch, which they keep restorable.
 	if l.Recovery.Target != (backup.Target{}) {
 		if err := timelines.MarkAsRestored(b.dir, l.Timeline); err != nil {
-			return RestoredCluster{}, err
+			return feature.RestoredCluster{}, err
 		}
 	}
 	history, err := datadir.ReadTimelineHistory(b.dir.Path, l.Timeline)
 	if err != nil {
-		return RestoredCluster{}, err
+		return feature.RestoredCluster{}, err
 	}
 	if fork := history.BranchPoint(l.Timeline); fork != recovered.Position {
-		return RestoredCluster{}, fmt.Errorf("timeline %d begins at %v, but the recovery had reached %v", l.Timeline, fork, recovered.Position)
+		return feature.RestoredCluster{}, fmt.Errorf("timeline %d begins at %v, but the recovery had reached %v", l.Timeline, fork, recovered.Position)
 	}
-	result := RestoredCluster{Fork: recovered.Position, LastCommitAt: recovered.LastCommitAt, Warning: recovered.Recovery.Warning}
+	result := feature.RestoredCluster{Fork: recovered.Position, LastCommitAt: recovered.LastCommitAt, Warning: recovered.Recovery.Warning}
 	return result, timelines.LabelNextPromotion(b.dir, from, "")
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -126,7 +127,7 @@ func (a *archiveReader) next() (walrecord.Record, error) {
 	case errors.Is(err, walrecord.ErrInvalid) && isPastBranch: // The last segment of an abandoned branch need not be full.
 		err = io.EOF
 	case errors.Is(err, walrecord.ErrInvalid):
-		err = fmt.Errorf("%w: WAL segment %s is damaged: %w", backup.ErrRecoveryFailed, a.name(a.segmentOf(max(a.end, a.from))), err)
+		err = fmt.Errorf("%w: WAL segment %s is damaged: %w", feature.ErrRecoveryFailed, a.name(a.segmentOf(max(a.end, a.from))), err)
 	}
 	return record, err
 }

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -45,7 +45,7 @@ type installation struct{ postgres, binDir string }
 func (i installation) program(name string) string { return filepath.Join(i.binDir, name) }
 
 func (c *Copier) installationOf(major int) (installation, error) {
-	binDir, err := c.cfg.FindPrograms(major)
+	binDir, err := c.programs.FindBinDir(major)
 	if err != nil {
 		return installation{}, fmt.Errorf("the backup is from another major version: %w", err)
 	}
@@ -81,7 +81,7 @@ func (c *Copier) startServer(in *instance, overrides map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		args = append(args, "-c", name+"="+parameters[name])
 	}
-	if err := s.start(c.programs, args, r.Purpose == backup.PurposeTest); err != nil {
+	if err := s.start(c.programs, args, r.Purpose == feature.PurposeTest); err != nil {
 		return err
 	}
 	in.server.Store(s)
@@ -151,7 +151,7 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 	if r.isPrivate() {
 		p["listen_addresses"], p["ssl"] = "", "off"
 	}
-	if r.Purpose == backup.PurposeTest {
+	if r.Purpose == feature.PurposeTest {
 		p["fsync"] = "off"
 	}
 	if !r.mayBecomeCluster() {
@@ -210,9 +210,9 @@ func keepStorageLibraries(value string) string {
 }
 
 // connString returns the connection string of a running copy, with the TLS settings that the members use.
-func (c *Copier) connString(purpose backup.Purpose, s *server) string {
+func (c *Copier) connString(purpose feature.CopyPurpose, s *server) string {
 	var info pgclient.ConnInfo
-	if purpose == backup.PurposeTest {
+	if purpose == feature.PurposeTest {
 		return info.With("host", s.socketDir()).With("port", strconv.Itoa(s.port)).String()
 	}
 	account := c.client.WorkingCredentials(pgclient.Superuser)

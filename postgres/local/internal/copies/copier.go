@@ -14,7 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -25,18 +27,9 @@ import (
 // restartWait is how long Copies waits for the copies that it has to start.
 const restartWait = 5 * time.Second
 
-// Config holds the options of a Copier.
-type Config struct {
-	Database    string   // local.Config.Database
-	ListenHosts []string // the hosts of local.Config.Listen
-	PeerHost    string   // the host of local.Config.Connect
-	// FindPrograms returns the bin directory of a major version.
-	FindPrograms func(major int) (string, error)
-}
-
-// Copier implements backup.Copier, which documents its methods.
+// Copier implements feature.Copier, which documents its methods.
 type Copier struct {
-	cfg      Config
+	cfg      component.Core
 	dir      *datadir.Dir
 	programs *programs.Runner
 	client   *pgclient.Client
@@ -50,8 +43,6 @@ type Copier struct {
 	closed    bool
 }
 
-var _ backup.Copier = (*Copier)(nil)
-
 // instance is a copy, complete or not.
 type instance struct {
 	layout
@@ -63,7 +54,7 @@ type instance struct {
 	isDetached atomic.Bool
 	server     atomic.Pointer[server] // nil before the first start
 	// replacement is nil until the copy is moved to a new timeline.
-	replacement atomic.Pointer[backup.Replacement]
+	replacement atomic.Pointer[feature.Replacement]
 
 	// busy is held to use or change the server, the files and the record. The part of the record that describe reads does not
 	// change once the copy is complete.
@@ -71,9 +62,13 @@ type instance struct {
 	record record
 }
 
-// New returns a Copier. It does no I/O.
-func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, log *slog.Logger) *Copier {
-	return &Copier{cfg: cfg, dir: dir, programs: runner, client: client, log: log, instances: map[string]*instance{}}
+// Attach adds restored copies, restores in place and the recovery of a lost cluster to a server. It does no I/O.
+func Attach(core component.Core, f *component.Features) {
+	c := &Copier{cfg: core, dir: core.Dir, programs: core.Programs, client: core.Client, log: core.Log, instances: map[string]*instance{}}
+	f.Copier = c
+	f.Copies = c
+	f.Replace = c
+	f.LostCluster = bootstrap.LostClusterRestorer{Bootstrapper: core.Bootstrapper, Recover: c.RecoverDataDir}
 }
 
 func (c *Copier) newInstance(id string) *instance {
@@ -126,7 +121,7 @@ func (c *Copier) CleanUpAfterCrashOnce() {
 			}
 			in.isComplete.Store(err == nil)
 			in.isDetached.Store(in.record.Detached)
-			if state := new(backup.Replacement); err == nil && readJSON(in.replacementFile(), state) == nil {
+			if state := new(feature.Replacement); err == nil && readJSON(in.replacementFile(), state) == nil {
 				in.replacement.Store(state)
 			}
 			if err != nil {
@@ -238,21 +233,21 @@ func (c *Copier) ensureReady(ctx context.Context, in *instance) error {
 	return nil
 }
 
-// Copies implements backup.Copier. A copy that takes long to start gets its connection string in a later call.
-func (c *Copier) Copies(ctx context.Context) ([]backup.Copy, error) {
+// Copies implements feature.Copier. A copy that takes long to start gets its connection string in a later call.
+func (c *Copier) Copies(ctx context.Context) ([]feature.Copy, error) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
-	var copies []backup.Copy
+	var copies []feature.Copy
 	for _, in := range c.all() {
 		if !in.isComplete.Load() || in.lifetime.Err() != nil {
 			continue
 		}
-		if described := c.describe(in); described.ConnString == "" && described.Purpose != backup.PurposeTest {
+		if described := c.describe(in); described.ConnString == "" && described.Purpose != feature.PurposeTest {
 			c.restart(ctx, in)
 		}
 		copies = append(copies, c.describe(in))
 	}
-	slices.SortFunc(copies, func(a, b backup.Copy) int { return a.CreatedAt.Compare(b.CreatedAt) })
+	slices.SortFunc(copies, func(a, b feature.Copy) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	return copies, nil
 }
 
@@ -269,7 +264,7 @@ func (c *Copier) restart(ctx context.Context, in *instance) {
 }
 
 // describe returns the public description of a complete copy.
-func (c *Copier) describe(in *instance) backup.Copy {
+func (c *Copier) describe(in *instance) feature.Copy {
 	described := in.record.Copy
 	if s := in.server.Load(); s != nil && s.isRunning() && s.ready.Load() {
 		described.ConnString = c.connString(described.Purpose, s)
@@ -277,7 +272,7 @@ func (c *Copier) describe(in *instance) backup.Copy {
 	return described
 }
 
-// RemoveCopy implements backup.Copier. It also interrupts the creation or the use of the copy.
+// RemoveCopy implements feature.Copier. It also interrupts the creation or the use of the copy.
 func (c *Copier) RemoveCopy(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "remove copy "+id)
 	in := c.find(id)

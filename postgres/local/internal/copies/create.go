@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -21,20 +22,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 )
 
-// CreateCopy implements backup.Copier.
-func (c *Copier) CreateCopy(ctx context.Context, id string, purpose backup.Purpose, repo backup.Repository, r backup.Recovery,
-	progress func(string)) (created backup.Copy, err error) {
+// CreateCopy implements feature.Copier.
+func (c *Copier) CreateCopy(ctx context.Context, id string, purpose feature.CopyPurpose, repo backup.Repository, r backup.Recovery,
+	progress func(string)) (created feature.Copy, err error) {
 	defer op.WrapError(&err, "restore backup "+r.Backup.Label)
-	if !slices.Contains([]backup.Purpose{backup.PurposeTest, backup.PurposeInspect, backup.PurposeReplace}, purpose) {
-		return backup.Copy{}, fmt.Errorf("unknown purpose %q", purpose)
+	if !slices.Contains([]feature.CopyPurpose{feature.PurposeTest, feature.PurposeInspect, feature.PurposeReplace}, purpose) {
+		return feature.Copy{}, fmt.Errorf("unknown purpose %q", purpose)
 	}
-	if purpose == backup.PurposeReplace && r.Backup.Major != c.programs.Major() {
-		return backup.Copy{}, fmt.Errorf("a backup of PostgreSQL %d cannot replace a cluster of version %d", r.Backup.Major,
+	if purpose == feature.PurposeReplace && r.Backup.Major != c.programs.Major() {
+		return feature.Copy{}, fmt.Errorf("a backup of PostgreSQL %d cannot replace a cluster of version %d", r.Backup.Major,
 			c.programs.Major())
 	}
 	begin := time.Now()
 	err = c.withNew(ctx, id, func(ctx context.Context, in *instance) (keep bool, err error) {
-		in.record.Copy = backup.Copy{ID: id, Purpose: purpose, Recovery: r, CreatedAt: begin.UTC()}
+		in.record.Copy = feature.Copy{ID: id, Purpose: purpose, Recovery: r, CreatedAt: begin.UTC()}
 		p, err := c.restoreAndStart(ctx, in, repo, progress)
 		if err != nil {
 			return false, err
@@ -149,7 +150,7 @@ func checkRecovery(r backup.Recovery) error {
 // restore fills the directories of a new copy.
 func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Repository, progress func(string)) (err error) {
 	var plan externalPlan
-	if in.record.Purpose == backup.PurposeReplace {
+	if in.record.Purpose == feature.PurposeReplace {
 		if plan, err = in.createExternalDirs(c.dir.Path); err != nil {
 			return err
 		}
@@ -165,7 +166,7 @@ func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Reposito
 	stalled := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("no progress for %v", stallTimeout)) })
 	defer stalled.Stop()
 	err = repo.Restore(ctx, backup.RestoreOptions{Label: label, DataDir: in.dataDir(), TablespaceDir: in.tablespaceDir(),
-		Tablespaces: plan.tablespaces, LowPriority: in.record.Purpose == backup.PurposeTest,
+		Tablespaces: plan.tablespaces, LowPriority: in.record.Purpose == feature.PurposeTest,
 		Progress: func(done, total int64) {
 			stalled.Reset(stallTimeout)
 			progress(fmt.Sprintf("restoring backup %s: %d of %d MB", label, done>>20, total>>20))
@@ -174,7 +175,7 @@ func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Reposito
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	err = errors.Join(in.isolateDataDir(plan.walDir), in.checkLinks(in.record.External))
-	if err != nil || in.record.Purpose == backup.PurposeTest {
+	if err != nil || in.record.Purpose == feature.PurposeTest {
 		return err
 	}
 	for _, dir := range in.fileSystems() {
@@ -187,12 +188,12 @@ func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Reposito
 // no record, so that a later process removes it.
 func (c *Copier) complete(ctx context.Context, in *instance) error {
 	s := in.server.Load()
-	if in.record.Purpose == backup.PurposeReplace {
+	if in.record.Purpose == feature.PurposeReplace {
 		if err := in.keepUsedExternalDirs(); err != nil {
 			return err
 		}
 	}
-	if in.record.Purpose != backup.PurposeTest {
+	if in.record.Purpose != feature.PurposeTest {
 		// The restartpoint removes replayed WAL. For a restore in place, it would otherwise be created during the outage.
 		conn, err := s.connectToAnyDatabase(ctx)
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -75,7 +76,7 @@ func (s *server) checkAcceptsConnections(ctx context.Context, database string) e
 	err = fmt.Errorf("the restored database %s does not accept connections; try an earlier target: %w", database, err)
 	isDamaged := strings.HasPrefix(sqlState(err), "XX") || sqlState(err) == "58P01" // internal_error and undefined_file
 	if isDamaged || isMissingDatabase(err) {
-		return fmt.Errorf("%w: %w", backup.ErrRecoveryFailed, err)
+		return fmt.Errorf("%w: %w", feature.ErrRecoveryFailed, err)
 	}
 	return err
 }

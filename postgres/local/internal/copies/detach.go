@@ -8,9 +8,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -23,7 +23,7 @@ import (
 // from its last restartpoint to Position and waits there. It needs no recovery target and no restore_command, and must not
 // receive the WAL that follows Position on that timeline.
 type Detached struct {
-	backup.Copy
+	feature.Copy
 	// DataDir is on the file system of the member's data directory. If that cannot be renamed, DataDir is inside it.
 	DataDir string
 	// External maps the member's external directories (pg_wal and tablespaces) to the copy's, which are on the same file
@@ -31,12 +31,12 @@ type Detached struct {
 	External map[string]string
 }
 
-// Detach stops a copy of backup.PurposeReplace for good, and returns its directories. It can be repeated, also by a
+// Detach stops a copy of feature.PurposeReplace for good, and returns its directories. It can be repeated, also by a
 // later process.
 func (c *Copier) Detach(ctx context.Context, id string) (d Detached, err error) {
 	defer op.WrapError(&err, "detach copy "+id)
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
-		if in.record.Purpose != backup.PurposeReplace {
+		if in.record.Purpose != feature.PurposeReplace {
 			return errors.New("the copy is not laid out to replace the data directory")
 		}
 		d = Detached{Copy: in.record.Copy, DataDir: in.dataDir(), External: in.record.External}

@@ -1,4 +1,4 @@
-// Package copies runs restored copies of the cluster next to the member's server. It implements backup.Copier.
+// Package copies runs restored copies of the cluster next to the member's server. It implements feature.Copier.
 //
 // A copy is a standby without an upstream, a restore_command or a recovery target. The agent fetches the archived segments
 // of the branch, reads their records, and puts into pg_wal exactly the WAL that precedes the target (see replayer). That

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -16,16 +17,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 )
 
-// FindDrop implements backup.Copier. The WAL names neither tables nor databases, and a table's OID and files can change, so a
+// FindDrop implements feature.Copier. The WAL names neither tables nor databases, and a table's OID and files can change, so a
 // temporary copy replays the WAL and is asked before and after each record that may drop anything. That misses a partitioned
 // table without partitions, which has no files and no rows.
 func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, name string,
-	progress func(string)) (drop backup.Drop, err error) {
+	progress func(string)) (drop feature.Drop, err error) {
 	defer op.WrapError(&err, "find the drop of "+name)
 	mayBeDatabase := database == "" || database == name
 	database = cmp.Or(database, "postgres")
 	err = c.withNew(ctx, "search-"+rand.Text(), func(ctx context.Context, in *instance) (keep bool, err error) {
-		in.record.Purpose, in.record.Recovery = backup.PurposeTest, r
+		in.record.Purpose, in.record.Recovery = feature.PurposeTest, r
 		p, err := c.restoreAndStart(ctx, in, repo, progress)
 		if err != nil {
 			return false, err
@@ -56,7 +57,7 @@ func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.
 				return false, err
 			}
 			if dropsTable || dropsDatabase {
-				drop = backup.Drop{Target: backup.Target{LSN: record.Start, Timeline: r.Target.Timeline}, IsDatabase: dropsDatabase}
+				drop = feature.Drop{Target: backup.Target{LSN: record.Start, Timeline: r.Target.Timeline}, IsDatabase: dropsDatabase}
 			}
 			// The first record of DROP DATABASE has no time. The next commit is that command's, or happens while it runs.
 			if drop.Target.LSN != 0 && drop.At.IsZero() {
@@ -65,7 +66,7 @@ func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.
 		}
 	})
 	if err == nil && drop.Target.LSN == 0 {
-		return backup.Drop{}, fmt.Errorf("a drop after backup %s was %w", r.Backup.Label, backup.ErrNotFound)
+		return feature.Drop{}, fmt.Errorf("a drop after backup %s was %w", r.Backup.Label, backup.ErrNotFound)
 	}
 	return drop, err
 }

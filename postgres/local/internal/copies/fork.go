@@ -12,9 +12,9 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -30,7 +30,7 @@ type fork struct {
 	Segments   map[wal.LSN][]byte // by their start
 }
 
-// ForkReplacement implements backup.Replacer.
+// ForkReplacement implements feature.Replacer.
 func (c *Copier) ForkReplacement(ctx context.Context, id string, to wal.Timeline, promotionID string) (_ []byte, err error) {
 	defer op.WrapError(&err, "promote copy "+id)
 	var encoded bytes.Buffer
@@ -49,7 +49,7 @@ func (c *Copier) ForkReplacement(ctx context.Context, id string, to wal.Timeline
 	return encoded.Bytes(), err
 }
 
-// JoinReplacement implements backup.Replacer.
+// JoinReplacement implements feature.Replacer.
 func (c *Copier) JoinReplacement(ctx context.Context, id string, encoded []byte) (err error) {
 	defer op.WrapError(&err, "replay the new timeline in copy "+id)
 	var f fork
@@ -72,12 +72,12 @@ func (c *Copier) moveToNewTimeline(ctx context.Context, id string, move func(con
 	return c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		switch state := in.replacement.Load(); {
 		case state == nil:
-		case state.Phase == backup.ReplacementForked:
+		case state.Phase == feature.ReplacementForked:
 			return nil
 		default:
 			return errors.New("an earlier attempt has failed or was interrupted")
 		}
-		if err := in.saveReplacement(backup.Replacement{ID: id, Phase: backup.ReplacementStaged}); err != nil {
+		if err := in.saveReplacement(feature.Replacement{ID: id, Phase: feature.ReplacementStaged}); err != nil {
 			return err
 		}
 		err := move(ctx, in)
@@ -98,7 +98,7 @@ func (c *Copier) moveToNewTimeline(ctx context.Context, id string, move func(con
 		if err := errors.Join(datadir.WriteStandbySignal(in.dataDir(), ""), datadir.CheckComplete(in.dataDir(), control)); err != nil {
 			return err
 		}
-		return in.saveReplacement(backup.Replacement{ID: id, Phase: backup.ReplacementForked, History: history, End: control.Checkpoint})
+		return in.saveReplacement(feature.Replacement{ID: id, Phase: feature.ReplacementForked, History: history, End: control.Checkpoint})
 	})
 }
 

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -59,7 +59,7 @@ func (l layout) externalFile() string { return filepath.Join(l.dir, "external.js
 
 // record is what a later process needs to run a complete copy.
 type record struct {
-	backup.Copy
+	feature.Copy
 	// Limits holds the highest values of pgconf.HotStandbyLimitParameters in the replayed WAL.
 	Limits map[string]int `json:"limits"`
 	// Port is the port that the copy prefers, so that its connection string survives a restart.

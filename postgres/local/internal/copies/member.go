@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// CurrentBranch implements backup.Copier. It reads files, so the server need not be running. A standby's branch ends in the
+// CurrentBranch implements feature.Copier. It reads files, so the server need not be running. A standby's branch ends in the
 // newest timeline that it has received.
 func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 	defer op.WrapError(&err, "determine the current branch")
@@ -62,7 +62,7 @@ const (
 	switchSQL = `SELECT lsn - (mod(lsn - '0/0', pg_size_bytes(current_setting('wal_segment_size'))) = 0)::int FROM pg_switch_wal() AS lsn`
 )
 
-// MarkWAL implements backup.Copier. The position follows the commit in the segment that is completed, and the time precedes
+// MarkWAL implements feature.Copier. The position follows the commit in the segment that is completed, and the time precedes
 // that in the commit record by some microseconds. The commit does not wait for standbys.
 func (c *Copier) MarkWAL(ctx context.Context) (_ wal.Position, _ time.Time, err error) {
 	defer op.WrapError(&err, "mark the WAL")

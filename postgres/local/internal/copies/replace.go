@@ -10,18 +10,20 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// replacementFile holds the backup.Replacement of a copy, once it is being moved to a new timeline.
+// replacementFile holds the feature.Replacement of a copy, once it is being moved to a new timeline.
 func (l layout) replacementFile() string { return filepath.Join(l.dir, "replacement.json") }
 
-func (in *instance) saveReplacement(r backup.Replacement) error {
+func (in *instance) saveReplacement(r feature.Replacement) error {
 	err := writeJSON(in.replacementFile(), r)
 	if err == nil {
 		in.replacement.Store(&r)
@@ -30,7 +32,7 @@ func (in *instance) saveReplacement(r backup.Replacement) error {
 }
 
 // Replacement returns the state of the copy that is to replace the data directory. It does no I/O.
-func (c *Copier) Replacement() backup.Replacement {
+func (c *Copier) Replacement() feature.Replacement {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(c.instances)) {
@@ -38,21 +40,21 @@ func (c *Copier) Replacement() backup.Replacement {
 		if state := in.replacement.Load(); state != nil && in.lifetime.Err() == nil {
 			return *state
 		}
-		if in.isComplete.Load() && in.record.Purpose == backup.PurposeReplace {
-			return backup.Replacement{ID: id, Phase: backup.ReplacementStaged}
+		if in.isComplete.Load() && in.record.Purpose == feature.PurposeReplace {
+			return feature.Replacement{ID: id, Phase: feature.ReplacementStaged}
 		}
 	}
-	return backup.Replacement{}
+	return feature.Replacement{}
 }
 
-// StageReplacement implements backup.Replacer.
+// StageReplacement implements feature.Replacer.
 func (c *Copier) StageReplacement(ctx context.Context, id string, repo backup.Repository, r backup.Recovery,
-	progress func(string)) (staged backup.Copy, err error) {
+	progress func(string)) (staged feature.Copy, err error) {
 	if err := checkSwappable(c.dir.Path); err != nil {
 		return staged, err
 	}
 	if in := c.find(id); in == nil || in.lifetime.Err() != nil {
-		return c.CreateCopy(ctx, id, backup.PurposeReplace, repo, r, progress)
+		return c.CreateCopy(ctx, id, feature.PurposeReplace, repo, r, progress)
 	}
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		err := c.ensureReady(ctx, in)
@@ -87,16 +89,16 @@ func checkSwappable(dataDir string) error {
 	return err
 }
 
-// InstallReplacement implements backup.Replacer. It swaps the contents of the directories, which works for mount points too.
+// InstallReplacement implements feature.Replacer. It swaps the contents of the directories, which works for mount points too.
 // The old data moves into the directories of the copy, and is removed with them.
 func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "install copy "+id)
 	return c.withComplete(ctx, id, func(_ context.Context, in *instance) error {
 		saved := in.replacement.Load()
-		if saved == nil || saved.Phase == backup.ReplacementStaged {
+		if saved == nil || saved.Phase == feature.ReplacementStaged {
 			return errors.New("the copy is not on a new timeline")
 		}
-		if saved.Phase == backup.ReplacementInstalled {
+		if saved.Phase == feature.ReplacementInstalled {
 			return nil
 		}
 		// The file also lists the member's tablespaces that did not exist at the target. They are emptied.
@@ -106,7 +108,7 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 		}
 		maps.Copy(external, in.record.External)
 		state := *saved
-		state.Phase = backup.ReplacementInstalling
+		state.Phase = feature.ReplacementInstalling
 		if err := in.saveReplacement(state); err != nil {
 			return err
 		}
@@ -127,7 +129,7 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 		if err := c.dir.RemoveMarker(datadir.CloneMarker); err != nil {
 			return err
 		}
-		state.Phase = backup.ReplacementInstalled
+		state.Phase = feature.ReplacementInstalled
 		return in.saveReplacement(state)
 	})
 }
@@ -169,7 +171,7 @@ func swapEntries(memberDir, copyDir string, selects func(name string) bool) erro
 	return move(copyDir, memberDir)
 }
 
-// RemoveReplacement implements backup.Replacer.
+// RemoveReplacement implements feature.Replacer.
 func (c *Copier) RemoveReplacement(ctx context.Context) error {
 	return c.RemoveCopy(ctx, c.Replacement().ID)
 }
@@ -177,8 +179,13 @@ func (c *Copier) RemoveReplacement(ctx context.Context) error {
 // AbandonInstallation is called before a clone, which overwrites whatever an installation has moved into place.
 func (c *Copier) AbandonInstallation() error {
 	state := c.Replacement()
-	if in := c.find(state.ID); in != nil && state.Phase == backup.ReplacementInstalling {
-		return in.saveReplacement(backup.Replacement{ID: state.ID, Phase: backup.ReplacementStaged})
+	if in := c.find(state.ID); in != nil && state.Phase == feature.ReplacementInstalling {
+		return in.saveReplacement(feature.Replacement{ID: state.ID, Phase: feature.ReplacementStaged})
 	}
 	return nil
+}
+
+// ArchiveLastWAL implements feature.Replacer.
+func (c *Copier) ArchiveLastWAL(ctx context.Context) (wal.LSN, error) {
+	return c.cfg.Archiver.ArchiveLastWAL(ctx)
 }

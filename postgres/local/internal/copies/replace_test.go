@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
@@ -59,7 +59,7 @@ func TestInstallationKeepsOtherFilesInTablespaceLocation(t *testing.T) {
 	fill(member.Path, location, walDir, "member")
 	require.NoError(t, os.WriteFile(filepath.Join(location, "PG_16_202307071"), []byte("other cluster"), 0o600))
 
-	c := New(Config{}, member, nil, nil, slog.New(slog.DiscardHandler))
+	c := &Copier{dir: member, log: slog.New(slog.DiscardHandler), instances: map[string]*instance{}}
 	c.CleanUpAfterCrashOnce()
 	in := c.newInstance("r1")
 	c.instances["r1"] = in
@@ -69,7 +69,7 @@ func TestInstallationKeepsOtherFilesInTablespaceLocation(t *testing.T) {
 	fill(in.dataDir(), plan.tablespaces[16384], plan.walDir, "copy")
 	in.record.Recovery.Backup.Major = 17
 	in.isComplete.Store(true)
-	require.NoError(t, in.saveReplacement(backup.Replacement{ID: "r1", Phase: backup.ReplacementForked}))
+	require.NoError(t, in.saveReplacement(feature.Replacement{ID: "r1", Phase: feature.ReplacementForked}))
 
 	require.NoError(t, c.InstallReplacement(t.Context(), "r1"))
 	require.NoError(t, c.RemoveReplacement(t.Context()))

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -148,7 +148,7 @@ func (p *replayer) neutralize(record walrecord.Record) error {
 	if location == "" || p.in.record.Purpose == purposeLostCluster { // The location of a lost cluster is the member's own.
 		return nil
 	}
-	if p.in.record.Purpose == backup.PurposeReplace {
+	if p.in.record.Purpose == feature.PurposeReplace {
 		return fmt.Errorf("a tablespace was created in %s at %v, after backup %s began: a restore in place past that point needs "+
 			"a newer backup", location, record.Start, p.in.record.Recovery.Backup.Label)
 	}
@@ -219,7 +219,7 @@ func (p *replayer) raiseLimits(ctx context.Context, limits map[string]int) error
 // moveToWALDir hands a complete segment to the server. It replaces a partial copy of the segment.
 func (p *replayer) moveToWALDir(path string) error {
 	target := filepath.Join(p.in.walDir(), filepath.Base(path))
-	if p.in.record.Purpose == backup.PurposeTest {
+	if p.in.record.Purpose == feature.PurposeTest {
 		return os.Rename(path, target)
 	}
 	if err := atomicfile.Sync(path); err != nil {
@@ -259,7 +259,7 @@ func (p *replayer) copyPartialSegment() error {
 		return err
 	}
 	p.partialEnd = p.end
-	if p.in.record.Purpose == backup.PurposeTest {
+	if p.in.record.Purpose == feature.PurposeTest {
 		return nil
 	}
 	return errors.Join(atomicfile.Sync(p.partialPath), atomicfile.Sync(p.in.walDir()))

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -16,9 +17,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// ScanWAL implements backup.Copier. It keeps only a few segments at a time, in the directory of a copy that has no server.
+// ScanWAL implements feature.Copier. It keeps only a few segments at a time, in the directory of a copy that has no server.
 func (c *Copier) ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN,
-	yield func(backup.Record) bool) (err error) {
+	yield func(feature.WALRecord) bool) (err error) {
 	defer op.WrapError(&err, "scan the archived WAL")
 	if from >= to {
 		return nil
@@ -52,12 +53,12 @@ func (c *Copier) ScanWAL(ctx context.Context, repo backup.Repository, b backup.B
 	})
 }
 
-func commitOrRestorePoint(record walrecord.Record, major int) (backup.Record, bool) {
+func commitOrRestorePoint(record walrecord.Record, major int) (feature.WALRecord, bool) {
 	if c, ok := record.Completion(major); ok {
-		return backup.Record{LSN: record.Start, Time: c.Time, XID: c.XID}, c.Committed
+		return feature.WALRecord{LSN: record.Start, Time: c.Time, XID: c.XID}, c.Committed
 	}
 	name, at, ok := record.RestorePoint()
-	return backup.Record{LSN: record.Start, Time: at, Name: name}, ok
+	return feature.WALRecord{LSN: record.Start, Time: at, Name: name}, ok
 }
 
 // segmentSizeOf returns the size of the segments of a system identifier. It lists the repository only for a former one.

@@ -15,10 +15,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/pgenv"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -79,7 +79,7 @@ func (s *server) start(runner *programs.Runner, args []string, lowPriority bool)
 		if err != nil && out.Stderr != "" {
 			err = errors.New(serverlog.StartupError(out.Stderr))
 			if corruptionPattern.MatchString(out.Stderr) {
-				err = fmt.Errorf("%w: %w", backup.ErrRecoveryFailed, err)
+				err = fmt.Errorf("%w: %w", feature.ErrRecoveryFailed, err)
 			}
 		}
 		if err != nil {

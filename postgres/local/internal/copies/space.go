@@ -31,7 +31,7 @@ func spaceAt(dir string) (int64, error) {
 	return max(0, int64(disk.Free)-int64(reserveOf(disk))), nil
 }
 
-// FreeSpace implements backup.Copier. It covers the file system of the data directory.
+// FreeSpace implements feature.Copier. It covers the file system of the data directory.
 func (c *Copier) FreeSpace(context.Context) (int64, error) { return spaceAt(c.dir.Path) }
 
 // checkSpace checks that a backup fits. The size of each tablespace is unknown, so it can only add up the file systems.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -27,11 +28,11 @@ const (
 	amcheckFoundProblems = 2
 )
 
-// VerifyCopy implements backup.Copier.
+// VerifyCopy implements feature.Copier.
 func (c *Copier) VerifyCopy(ctx context.Context, id string, q backup.Query) (findings []string, err error) {
 	defer op.WrapError(&err, "verify copy "+id)
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
-		if in.record.Purpose != backup.PurposeTest {
+		if in.record.Purpose != feature.PurposeTest {
 			return errors.New("only the copy of a restore test can be verified")
 		}
 		if err := c.endRecovery(ctx, in); err != nil {

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -16,7 +16,7 @@ const UpgradeFile = "upgrade.json"
 
 // UpgradeRecord is the durable state of a major upgrade.
 type UpgradeRecord struct {
-	postgres.UpgradeState
+	feature.UpgradeState
 	DataDir string `json:"data_dir"` // without symbolic links, which dangle while the directory is renamed
 	BinDir  string `json:"bin_dir"`  // of the new version
 	ByClone bool   `json:"by_clone,omitempty"`
@@ -46,8 +46,15 @@ func (d *Dir) CheckNotUpgrading() error {
 	}
 	record, err := d.ReadUpgradeRecord()
 	switch record.Phase {
-	case postgres.UpgradeNone, postgres.UpgradePrepared, postgres.UpgradeCommitted:
+	case feature.UpgradeNone, feature.UpgradePrepared, feature.UpgradeCommitted:
 		return err
 	}
 	return fmt.Errorf("an upgrade to PostgreSQL %d is in progress", record.ToMajor)
+}
+
+// MayHaveOldVersionData reports whether the data directory may still be of the old version although the new programs are in
+// use.
+func (d *Dir) MayHaveOldVersionData(record UpgradeRecord) bool {
+	_, outdated := d.ReadMarker(OutdatedMarker)
+	return outdated || record.Phase == feature.UpgradeCommitting
 }

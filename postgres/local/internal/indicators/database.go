@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -37,8 +37,8 @@ const sequencesSQL = `WITH batch AS MATERIALIZED (
 type databaseScan struct {
 	attemptedAt time.Duration
 	walEnd      wal.LSN // the end of the WAL before the last successful scan; 0 if there was none
-	collations  []postgres.StaleCollation
-	sequence    postgres.SequenceUsage // the most used one
+	collations  []feature.StaleCollation
+	sequence    feature.SequenceUsage // the most used one
 }
 
 // scanDatabase examines the collations and sequences of a database over a session of its own.
@@ -57,7 +57,7 @@ func (s *Sampler) scanDatabase(ctx context.Context, name string) (scan databaseS
 	for after := "0"; after != ""; {
 		var batch struct {
 			Last    string
-			Fullest postgres.SequenceUsage
+			Fullest feature.SequenceUsage
 		}
 		if err := queryJSON(ctx, conn, &batch, sequencesSQL, after); err != nil {
 			return scan, err

@@ -1,4 +1,4 @@
-// Package indicators samples the postgres.Indicators of the local server, regularly and on request.
+// Package indicators samples the feature.Indicators of the local server, regularly and on request.
 //
 // It uses short sessions of its own. Its queries can wait for locks that ordinary statements take, such as that of DROP
 // SUBSCRIPTION, and must not make the server appear unresponsive to the HA loop.
@@ -14,6 +14,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -53,7 +54,7 @@ type Sampler struct {
 	client   *pgclient.Client
 
 	mu        sync.Mutex
-	latest    *postgres.Indicators
+	latest    *feature.Indicators
 	latestAt  time.Duration           // when the sample in latest began
 	scans     map[string]databaseScan // by database; replaced, never modified
 	startedAt time.Time               // the start of the postmaster that Poll has last seen
@@ -69,7 +70,7 @@ func New(cfg Config, runner *programs.Runner, client *pgclient.Client) *Sampler 
 }
 
 // Latest returns the latest indicators, or nil if there are none yet.
-func (s *Sampler) Latest() *postgres.Indicators {
+func (s *Sampler) Latest() *feature.Indicators {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.latest
@@ -115,7 +116,7 @@ func (s *Sampler) sampleRegularly(ctx context.Context) {
 	s.failures = min(s.failures+1, maxFailures)
 	s.dueAt += time.Duration(s.failures-1) * sampleInterval
 	if s.failures == maxFailures {
-		stale := *cmp.Or(s.latest, &postgres.Indicators{})
+		stale := *cmp.Or(s.latest, &feature.Indicators{})
 		stale.Error = pgclient.DescribeError(err)
 		s.latest = &stale
 	}
@@ -123,11 +124,11 @@ func (s *Sampler) sampleRegularly(ctx context.Context) {
 
 // Sample takes a sample now over a session with the local server, and makes it the latest. The databases that it has no time
 // to scan keep their last results.
-func (s *Sampler) Sample(ctx context.Context, conn *pgconn.PgConn) (*postgres.Indicators, error) {
+func (s *Sampler) Sample(ctx context.Context, conn *pgconn.PgConn) (*feature.Indicators, error) {
 	return s.sample(ctx, conn, true)
 }
 
-func (s *Sampler) sample(ctx context.Context, conn *pgconn.PgConn, requested bool) (*postgres.Indicators, error) {
+func (s *Sampler) sample(ctx context.Context, conn *pgconn.PgConn, requested bool) (*feature.Indicators, error) {
 	began := s.cfg.Now()
 	var server serverSample
 	if err := queryJSON(ctx, conn, &server, serverSQL(s.programs.Major())); err != nil {
@@ -142,7 +143,7 @@ func (s *Sampler) sample(ctx context.Context, conn *pgconn.PgConn, requested boo
 			found.Sequences = append(found.Sequences, sequence)
 		}
 	}
-	slices.SortStableFunc(found.Sequences, func(a, b postgres.SequenceUsage) int { return cmp.Compare(b.Used, a.Used) })
+	slices.SortStableFunc(found.Sequences, func(a, b feature.SequenceUsage) int { return cmp.Compare(b.Used, a.Used) })
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -79,7 +79,7 @@ func serverSQL(major int) string {
 
 // serverSample holds what one session can find out about the whole server.
 type serverSample struct {
-	postgres.Indicators
+	feature.Indicators
 	WALEnd wal.LSN
 	// Databases maps the databases to scan to whether logins there are blocked. It is empty on a standby.
 	Databases map[string]bool

@@ -94,3 +94,22 @@ func Prepare(ctx context.Context, conn *pgconn.PgConn, name, sql string) error {
 		return err
 	})
 }
+
+// ReplayBlockersSQL selects the sessions that the startup process is waiting for.
+//
+// The holders of a conflicting lock come from pg_locks, because pg_blocking_pids returns nothing for the startup
+// process. Replay takes only ACCESS EXCLUSIVE locks on relations, so every holder conflicts. For the other recovery
+// conflicts PostgreSQL does not name the cause, so the statement selects every session that could be it: those with a
+// snapshot for a snapshot conflict, and those in a transaction for a buffer pin or tablespace conflict. Idle sessions
+// are never affected.
+const ReplayBlockersSQL = `SELECT a.pid, a.usename, a.datname, a.application_name, host(a.client_addr) AS client, a.xact_start,
+		startup.wait_event, startup.wait_event_type
+	FROM pg_stat_activity startup, pg_stat_activity a
+	WHERE startup.backend_type = 'startup' AND a.pid NOT IN (startup.pid, pg_backend_pid()) AND CASE
+		WHEN startup.wait_event_type = 'Lock' THEN a.pid IN (SELECT held.pid FROM pg_locks wanted JOIN pg_locks held
+			USING (locktype, database, relation) WHERE wanted.pid = startup.pid AND NOT wanted.granted AND held.granted)
+		WHEN a.datid IS NULL OR a.application_name = 'pgregent' THEN false
+		WHEN startup.wait_event = 'RecoveryConflictSnapshot' THEN a.backend_xmin IS NOT NULL
+		WHEN startup.wait_event IN ('BufferPin', 'BufferCleanup', 'RecoveryConflictTablespace')
+			THEN a.xact_start IS NOT NULL OR a.backend_xmin IS NOT NULL
+	END`

@@ -128,9 +128,9 @@ func dropFunctionsAndClose(sessions []*pgconn.PgConn) {
 	}
 }
 
-// DropTempFunctions drops the temporary functions that a crash has left behind. PostgreSQL drops them only when it
+// CleanUpPrewarm drops the temporary functions that a crash has left behind. PostgreSQL drops them only when it
 // reuses their schema, and until then pg_upgrade requires their libraries in the new cluster.
-func (w *Warmer) DropTempFunctions(ctx context.Context) error {
+func (w *Warmer) CleanUpPrewarm(ctx context.Context) error {
 	if err := w.lockTempFunctions(ctx); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (w *Warmer) DropTempFunctions(ctx context.Context) error {
 	return w.dropLeftoverFunctions(ctx, conn)
 }
 
-// dropLeftoverFunctions implements DropTempFunctions on a session in the agent's database. The listing function there
+// dropLeftoverFunctions implements CleanUpPrewarm on a session in the agent's database. The listing function there
 // is created first and dropped last, so the other databases are visited only if it exists.
 func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn) error {
 	if _, found, err := listFunction.find(ctx, conn); !found {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -71,7 +71,7 @@ const (
 	formatVersion = 1
 	headerSize    = 20
 	extentSize    = 28
-	maxExtents    = (postgres.MaxHotPagesSize - headerSize) / extentSize
+	maxExtents    = (feature.MaxHotPagesSize - headerSize) / extentSize
 )
 
 // hotSet lists the pages in the primary's shared buffers.

@@ -3,7 +3,7 @@
 // It needs two C functions of the contrib libraries: pg_buffercache_pages to list pages, and pg_prewarm to load them. A
 // standby cannot create functions, so the primary creates them as temporary functions. Their catalog rows replicate, and
 // a superuser on the standby can call them by their qualified names. pg_dump ignores them, and they are dropped with
-// their session. Only a crash leaves them behind; see Warmer.DropTempFunctions.
+// their session. Only a crash leaves them behind; see Warmer.CleanUpPrewarm.
 package prewarm
 
 import (
@@ -13,23 +13,24 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
-// Warmer implements postgres.Prewarmer. It is safe for concurrent use.
+// Warmer implements feature.Prewarmer. It is safe for concurrent use.
 type Warmer struct {
 	client   *pgclient.Client
 	database string // the agent's database, which gets the listing function
 
-	// functionsSem is held while this Warmer has temporary functions, so that DropTempFunctions does not drop them as the
+	// functionsSem is held while this Warmer has temporary functions, so that CleanUpPrewarm does not drop them as the
 	// leftovers of a crash.
 	functionsSem chan struct{}
 }
 
-// New returns a Warmer. database is the one that the agent connects to. New does no I/O.
-func New(client *pgclient.Client, database string) *Warmer {
-	return &Warmer{client: client, database: database, functionsSem: make(chan struct{}, 1)}
+// Attach adds prewarming to a server. It does no I/O.
+func Attach(c component.Core, f *component.Features) {
+	f.Prewarm = &Warmer{client: c.Client, database: c.Database, functionsSem: make(chan struct{}, 1)}
 }
 
 // freeConnectionsSQL counts the connection slots that are free and not reserved for superusers. The result is negative

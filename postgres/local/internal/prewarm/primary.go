@@ -22,7 +22,7 @@ const (
 	firstNormalOID = 16384
 )
 
-// HotPages implements postgres.Prewarmer. It keeps the sessions that own the temporary functions open until ctx ends.
+// HotPages implements feature.Prewarmer. It keeps the sessions that own the temporary functions open until ctx ends.
 func (w *Warmer) HotPages(ctx context.Context) (data []byte, err error) {
 	if err := w.lockTempFunctions(ctx); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -28,8 +29,8 @@ const (
 	throttleFactor = 4
 )
 
-// LoadPages implements postgres.Prewarmer.
-func (w *Warmer) LoadPages(ctx context.Context, data []byte, options postgres.LoadOptions) (postgres.Warmth, error) {
+// LoadPages implements feature.Prewarmer.
+func (w *Warmer) LoadPages(ctx context.Context, data []byte, options feature.LoadOptions) (postgres.Warmth, error) {
 	deadline := time.Now().Add(options.Duration)
 	set, err := decodeHotSet(data)
 	if err != nil {

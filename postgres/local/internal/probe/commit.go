@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -26,10 +26,10 @@ const commitSQL = `DO $$BEGIN
 	COMMIT;
 END$$`
 
-func (p prober) probeCommit(ctx context.Context, c catalogFacts) postgres.ProbeResult {
+func (p prober) probeCommit(ctx context.Context, c catalogFacts) feature.ProbeResult {
 	remedy := "correct what the error names; after a timeout, check the disk of pg_wal and the waits in pg_stat_activity"
 	if c.Committing { // A hung disk ignores statement_timeout, so each probe would use up another connection.
-		return newResult(postgres.ProbeCommit, "", errors.New("the commit of an earlier check is still waiting"), remedy)
+		return newResult(feature.ProbeCommit, "", errors.New("the commit of an earlier check is still waiting"), remedy)
 	}
 	t := p.client.ProbeTarget(c.Current)
 	t.Params["statement_timeout"] = strconv.FormatInt(max(p.timeout.Milliseconds(), 1), 10)
@@ -51,9 +51,9 @@ func (p prober) probeCommit(ctx context.Context, c catalogFacts) postgres.ProbeR
 	if pgclient.IsLibraryOfOtherRelease(err) {
 		remedy = p.adviseUrgentRestart()
 	}
-	r := newResult(postgres.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
+	r := newResult(feature.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
 	if !connected || r.SQLState == undefinedObject { // The DO block needs PL/pgSQL, which may have been dropped.
-		r.Outcome = postgres.ProbeUnknown
+		r.Outcome = feature.ProbeUnknown
 	}
 	return r
 }

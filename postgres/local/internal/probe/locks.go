@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -45,20 +45,20 @@ const blockerSQL = `WITH locks AS (
 		ORDER BY since, c.oid LIMIT 1)`
 
 // probeBlockingTransactions reports a transaction that has kept applications from working for a long time.
-func probeBlockingTransactions(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+func probeBlockingTransactions(ctx context.Context, conn *pgconn.PgConn, db database) feature.ProbeResult {
 	var b struct {
 		PID               int
 		GID, Since, Table string
 		Idle              bool
 	}
 	if err := queryJSON(ctx, conn, &b, blockerSQL); err != nil {
-		return queryFailedResult(postgres.ProbeLocks, db, err)
+		return queryFailedResult(feature.ProbeLocks, db, err)
 	}
 	holder := fmt.Sprintf("process %d has been in a transaction", b.PID)
 	remedy := fmt.Sprintf("let its client end the transaction, or run `SELECT pg_terminate_backend(%d)` on the primary", b.PID)
 	switch {
 	case b.Since == "":
-		return newResult(postgres.ProbeLocks, db.Name, nil, "")
+		return newResult(feature.ProbeLocks, db.Name, nil, "")
 	case b.PID == 0:
 		gid := pgsql.QuoteLiteral(b.GID)
 		holder = "transaction " + gid + " has been prepared"
@@ -71,5 +71,5 @@ func probeBlockingTransactions(ctx context.Context, conn *pgconn.PgConn, db data
 	if b.Table != "" {
 		lock = "on table " + b.Table
 	}
-	return failedResult(postgres.ProbeLocks, db.Name, fmt.Sprintf("%s since %s, and holds a lock %s", holder, b.Since, lock), remedy)
+	return failedResult(feature.ProbeLocks, db.Name, fmt.Sprintf("%s since %s, and holds a lock %s", holder, b.Since, lock), remedy)
 }

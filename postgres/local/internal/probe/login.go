@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -26,11 +26,11 @@ const (
 
 // probeAllDatabases opens a session in each database and closes it at once. DROP DATABASE and CREATE DATABASE wait five
 // seconds for other sessions to exit, so they do not fail because of it.
-func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, before catalogFacts, writable bool) []postgres.ProbeResult {
+func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, before catalogFacts, writable bool) []feature.ProbeResult {
 	free := before.Limit - before.Sessions
 	if free <= 0 {
 		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
-		return []postgres.ProbeResult{newResult(postgres.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections")}
+		return []feature.ProbeResult{newResult(feature.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections")}
 	}
 	// Reserve the last tenth of the time for reading the catalog again, which explains the logins that failed.
 	deadline, _ := ctx.Deadline()
@@ -38,8 +38,8 @@ func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, befo
 	defer cancel()
 	first := p
 	first.useSocket = len(before.Databases) > maxTCPLogins && p.acceptsSocketLogin(logins, before.Current)
-	results := make([]postgres.ProbeResult, len(before.Databases))
-	contents := make([][]postgres.ProbeResult, len(before.Databases))
+	results := make([]feature.ProbeResult, len(before.Databases))
+	contents := make([][]feature.ProbeResult, len(before.Databases))
 	running := make(chan struct{}, min(1+free/8, maxConcurrentLogins)) // The last connections are left to applications.
 	var wg sync.WaitGroup
 	for i, db := range before.Databases {
@@ -47,7 +47,7 @@ func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, befo
 		wg.Go(func() {
 			defer func() { <-running }()
 			results[i], contents[i] = first.probeDatabase(logins, db, writable)
-			mayBeTransient := results[i].SQLState != "" && results[i].Kind == postgres.ProbeLogin
+			mayBeTransient := results[i].SQLState != "" && results[i].Kind == feature.ProbeLogin
 			if mayBeTransient { // A recovery conflict, for example, terminates sessions.
 				results[i], contents[i] = p.probeDatabase(logins, db, writable)
 			}
@@ -57,8 +57,8 @@ func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, befo
 
 	after, err := readCatalog(ctx, conn)
 	for i, db := range before.Databases {
-		isUnknown := func(r postgres.ProbeResult) bool { return r.Outcome == postgres.ProbeUnknown }
-		isComplete := results[i].Outcome == postgres.ProbePassed && !slices.ContainsFunc(contents[i], isUnknown)
+		isUnknown := func(r feature.ProbeResult) bool { return r.Outcome == feature.ProbeUnknown }
+		isComplete := results[i].Outcome == feature.ProbePassed && !slices.ContainsFunc(contents[i], isUnknown)
 		if err != nil || isComplete {
 			continue
 		}
@@ -89,29 +89,29 @@ func (p prober) loginTarget(database string) pgclient.Target {
 	return t
 }
 
-func skippedLoginResult(db database) postgres.ProbeResult {
-	return postgres.ProbeResult{Kind: postgres.ProbeLogin, Target: db.Name, Outcome: postgres.ProbeSkipped,
+func skippedLoginResult(db database) feature.ProbeResult {
+	return feature.ProbeResult{Kind: feature.ProbeLogin, Target: db.Name, Outcome: feature.ProbeSkipped,
 		Error: "the database is being dropped, renamed or copied", Remedy: "run `pgregent check` again"}
 }
 
 // loginResultFromCatalog returns the result of a login if the catalog determines it. A login that waits for a lock
 // ignores timeouts and the loss of its client, so none is added to one that is already waiting.
-func loginResultFromCatalog(db database) (_ postgres.ProbeResult, found bool) {
+func loginResultFromCatalog(db database) (_ feature.ProbeResult, found bool) {
 	switch {
 	case db.Busy:
 		return skippedLoginResult(db), true
 	case db.Blocker != 0:
-		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("logins wait for a lock of process %d", db.Blocker),
+		return newResult(feature.ProbeLogin, db.Name, fmt.Errorf("logins wait for a lock of process %d", db.Blocker),
 			"end the transaction on the primary that holds the lock"), true
 	case db.Limit >= 0 && db.Sessions >= db.Limit:
-		return newResult(postgres.ProbeLogin, db.Name, fmt.Errorf("the database's connection limit of %d is reached", db.Limit),
+		return newResult(feature.ProbeLogin, db.Name, fmt.Errorf("the database's connection limit of %d is reached", db.Limit),
 			adviseSQLOnPrimary("ALTER DATABASE "+pgsql.QuoteIdent(db.Name)+" CONNECTION LIMIT -1")), true
 	}
-	return postgres.ProbeResult{}, false
+	return feature.ProbeResult{}, false
 }
 
 // probeDatabase tests one database. On a primary, it uses the session to examine the database's tables and locks as well.
-func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (_ postgres.ProbeResult, contents []postgres.ProbeResult) {
+func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (_ feature.ProbeResult, contents []feature.ProbeResult) {
 	if r, found := loginResultFromCatalog(db); found {
 		return r, nil
 	}
@@ -129,7 +129,7 @@ func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (
 	if writable && isReadOnly {
 		return p.probeReadOnlyDefault(ctx, conn, db), contents
 	}
-	r := newResult(postgres.ProbeLogin, db.Name, err,
+	r := newResult(feature.ProbeLogin, db.Name, err,
 		"install on this member what the error names, or correct the setting that refers to it; PostgreSQL's log has details")
 	switch {
 	case err == nil:
@@ -141,10 +141,10 @@ func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (
 		r.Remedy += "; if a file is damaged, reinitialize this member from a sound one"
 	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword:
 		// pg_hba.conf has rejected the superuser, but may have other rules for applications.
-		r.Outcome = postgres.ProbeUnknown
+		r.Outcome = feature.ProbeUnknown
 		r.Remedy = "let the superuser connect to the database from its own host, in postgresql.pg_hba"
 	case ctx.Err() != nil && errors.Is(err, context.DeadlineExceeded):
-		r.Outcome = postgres.ProbeUnknown
+		r.Outcome = feature.ProbeUnknown
 		r.Error = "the check ran out of time"
 		r.Remedy = "run `pgregent check --timeout 30s`"
 	case r.SQLState == "" || r.SQLState == tooManyConnections:
@@ -154,7 +154,7 @@ func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (
 }
 
 // probeReadOnlyDefault attempts a write in a session that is read-only by default, and finds where that default is set.
-func (p prober) probeReadOnlyDefault(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+func (p prober) probeReadOnlyDefault(ctx context.Context, conn *pgconn.PgConn, db database) feature.ProbeResult {
 	const parameter = "default_transaction_read_only"
 	source, _ := pgsql.QueryText(ctx, conn, "SELECT source FROM pg_settings WHERE name = $1", parameter)
 	name := pgsql.QuoteIdent(db.Name)
@@ -167,10 +167,10 @@ func (p prober) probeReadOnlyDefault(ctx context.Context, conn *pgconn.PgConn, d
 		remedy = adviseSQLOnPrimary("BEGIN READ WRITE; ALTER " + object + " RESET " + parameter + "; COMMIT")
 	}
 	// The transaction is never committed, so it cannot wait for a standby if a reload has just changed the default.
-	r := newResult(postgres.ProbeWritable, db.Name, pgsql.Exec(ctx, conn, "BEGIN; SELECT "+lockRowSQL), remedy)
+	r := newResult(feature.ProbeWritable, db.Name, pgsql.Exec(ctx, conn, "BEGIN; SELECT "+lockRowSQL), remedy)
 	if source == "user" || source == "database user" {
 		// The default is set for the superuser's role, which hides the value that applications get.
-		r.Outcome = postgres.ProbeUnknown
+		r.Outcome = feature.ProbeUnknown
 	}
 	return r
 }

@@ -1,4 +1,5 @@
-// Package probe tests whether commits, logins and replication connections work, by attempting them.
+// Package probe examines a running server for health checks. It tests whether commits, logins and replication connections
+// work by attempting them, and collects the facts by which members are compared.
 package probe
 
 import (
@@ -12,8 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -38,8 +38,11 @@ type prober struct {
 	useSocket bool // for the logins to the databases
 }
 
-// Run implements postgres.Prober.
-func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun DryRunFunc, options postgres.ProbeOptions) []postgres.ProbeResult {
+// Probe implements feature.Prober.
+func (m *monitor) Probe(ctx context.Context, options feature.ProbeOptions) []feature.ProbeResult {
+	client := m.Client
+	conf := m.Conf.LastApplied()
+	options.Rewind = options.Rewind && conf != nil && conf.Settings().UseRewind
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -55,16 +58,16 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if err != nil {
 		remedy, _ := client.LoginRemedy(err)
-		return []postgres.ProbeResult{p.explainPasswordExpiry(newResult(postgres.ProbeLogin, "", err, remedy), pgclient.Superuser)}
+		return []feature.ProbeResult{p.explainPasswordExpiry(newResult(feature.ProbeLogin, "", err, remedy), pgclient.Superuser)}
 	}
 	if conn.ParameterStatus("is_superuser") != "on" {
 		// The agent's role can lack superuser privileges unnoticed, because pg_monitor is enough for the status query.
-		return []postgres.ProbeResult{failedResult(postgres.ProbeLogin, "", "the agent's role is not a superuser", client.NotSuperuserRemedy())}
+		return []feature.ProbeResult{failedResult(feature.ProbeLogin, "", "the agent's role is not a superuser", client.NotSuperuserRemedy())}
 	}
 
 	var wg sync.WaitGroup
-	var commits, logins, nextStart []postgres.ProbeResult
-	peers := make([][]postgres.ProbeResult, len(options.Peers))
+	var commits, logins, nextStart []feature.ProbeResult
+	peers := make([][]feature.ProbeResult, len(options.Peers))
 	for i, peer := range options.Peers {
 		wg.Go(func() { peers[i] = p.probePeer(ctx, peer, options.Rewind) })
 	}
@@ -73,8 +76,8 @@ func Run(ctx context.Context, client *pgclient.Client, dir *datadir.Dir, dryRun 
 	}
 	if options.NextStart {
 		wg.Go(func() {
-			nextStart = append(nextStart, checkSuspendedProcesses(ctx, dir), p.checkPermissions(ctx, dir, before), p.checkFilesNeededForRecovery(ctx, dir, before),
-				probeStart(ctx, dryRun))
+			nextStart = append(nextStart, checkSuspendedProcesses(ctx, m.Dir), p.checkPermissions(ctx, m.Dir, before), p.checkFilesNeededForRecovery(ctx, m.Dir, before),
+				probeStart(ctx, m.Conf.DryRunAppliedConfig))
 		})
 	}
 	if options.Login {
@@ -105,11 +108,11 @@ func (p prober) connect(ctx context.Context, t pgclient.Target) (*pgconn.PgConn,
 }
 
 // newResult returns a failure with the remedy, or a success if err is nil.
-func newResult(kind postgres.ProbeKind, target string, err error, remedy string) postgres.ProbeResult {
+func newResult(kind feature.ProbeKind, target string, err error, remedy string) feature.ProbeResult {
 	if err == nil {
-		return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbePassed}
+		return feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbePassed}
 	}
-	r := postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Remedy: remedy}
+	r := feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbeFailed, Remedy: remedy}
 	var server *pgconn.PgError
 	switch {
 	case errors.As(err, &server):
@@ -126,19 +129,19 @@ func newResult(kind postgres.ProbeKind, target string, err error, remedy string)
 	return r
 }
 
-func failedResult(kind postgres.ProbeKind, target, cause, remedy string) postgres.ProbeResult {
-	return postgres.ProbeResult{Kind: kind, Target: target, Outcome: postgres.ProbeFailed, Error: cause, Remedy: remedy}
+func failedResult(kind feature.ProbeKind, target, cause, remedy string) feature.ProbeResult {
+	return feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbeFailed, Error: cause, Remedy: remedy}
 }
 
 // queryFailedResult returns the result of a probe whose catalog query failed.
-func queryFailedResult(kind postgres.ProbeKind, db database, err error) postgres.ProbeResult {
+func queryFailedResult(kind feature.ProbeKind, db database, err error) feature.ProbeResult {
 	r := newResult(kind, db.Name, err, "run `pgregent check --timeout 30s`")
-	r.Outcome = postgres.ProbeUnknown
+	r.Outcome = feature.ProbeUnknown
 	return r
 }
 
 // explainPasswordExpiry corrects the result of a login that failed because the account's password has expired.
-func (p prober) explainPasswordExpiry(r postgres.ProbeResult, account pgclient.Account) postgres.ProbeResult {
+func (p prober) explainPasswordExpiry(r feature.ProbeResult, account pgclient.Account) feature.ProbeResult {
 	if cause, remedy := p.client.DescribePasswordExpiry(account); cause != "" && r.SQLState == invalidPassword {
 		r.Error += "; " + cause
 		r.Remedy = remedy

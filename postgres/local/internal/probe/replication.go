@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -11,10 +12,10 @@ import (
 
 // probeReplicationLogin opens the connection that this member would need if peer became the leader. It requests no WAL,
 // so it can never count as a synchronous standby.
-func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
+func (p prober) probeReplicationLogin(ctx context.Context, peer postgres.Source) feature.ProbeResult {
 	conn, err := p.connect(ctx, pgclient.Target{Host: peer.Host, Port: peer.Port, Account: pgclient.Replication, Replication: true})
 	pgsql.Close(conn)
-	r := newResult(postgres.ProbeReplication, peer.Name, err,
+	r := newResult(feature.ProbeReplication, peer.Name, err,
 		"check the network, and postgresql.connect_address and the certificate of the member that is connected to")
 	grant := adviseSQLOnPrimary("ALTER ROLE " + pgsql.QuoteIdent(p.client.WorkingCredentials(pgclient.Replication).Username) + " LOGIN REPLICATION")
 	switch r.SQLState {

@@ -3,6 +3,7 @@ package probe
 import (
 	"context"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -13,20 +14,20 @@ const rewindSQL = `SELECT length(pg_read_binary_file('global/pg_control')), pg_r
 	pg_stat_file('PG_VERSION', true), (SELECT count(*) FROM pg_ls_dir('.', true, false))`
 
 // probePeer tests the connections that this member would need if peer became the leader.
-func (p prober) probePeer(ctx context.Context, peer postgres.Source, rewinds bool) []postgres.ProbeResult {
+func (p prober) probePeer(ctx context.Context, peer postgres.Source, rewinds bool) []feature.ProbeResult {
 	replication := p.probeReplicationLogin(ctx, peer)
-	if !rewinds || replication.Outcome != postgres.ProbePassed { // A rewind needs a replication connection too.
-		return []postgres.ProbeResult{replication}
+	if !rewinds || replication.Outcome != feature.ProbePassed { // A rewind needs a replication connection too.
+		return []feature.ProbeResult{replication}
 	}
 	rewind := p.probeRewindAccess(ctx, peer)
 	if mayBeTransient := rewind.SQLState != ""; mayBeTransient { // A recovery conflict, for example, terminates sessions.
 		rewind = p.probeRewindAccess(ctx, peer)
 	}
-	return []postgres.ProbeResult{replication, rewind}
+	return []feature.ProbeResult{replication, rewind}
 }
 
 // probeRewindAccess does on peer what pg_rewind does first.
-func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) postgres.ProbeResult {
+func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) feature.ProbeResult {
 	conn, err := p.connect(ctx, pgclient.Target{Host: peer.Host, Port: peer.Port, Account: pgclient.Rewind,
 		Params: pgsql.StatementTimeoutFor(ctx)})
 	defer pgsql.Close(conn)
@@ -36,7 +37,7 @@ func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) pos
 	}
 	db := database{Name: p.client.Database()}
 	user := pgsql.QuoteIdent(p.client.WorkingCredentials(pgclient.Rewind).Username)
-	r := newResult(postgres.ProbeRewind, peer.Name, err,
+	r := newResult(feature.ProbeRewind, peer.Name, err,
 		"correct what the error names; postgresql.authentication.rewind has the settings of this login")
 	switch {
 	case r.SQLState == insufficientRights && connected:
@@ -48,7 +49,7 @@ func (p prober) probeRewindAccess(ctx context.Context, peer postgres.Source) pos
 	case r.SQLState == invalidAuthorization:
 		r.Remedy = adviseOnRefusedLogin(err, adviseSQLOnPrimary("ALTER ROLE "+user+" LOGIN"))
 	case err != nil && ctx.Err() != nil:
-		r.Outcome = postgres.ProbeUnknown
+		r.Outcome = feature.ProbeUnknown
 		r.Remedy = "run `pgregent check --timeout 30s`"
 	}
 	return p.explainPasswordExpiry(r, pgclient.Rewind)

@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -28,23 +28,23 @@ import (
 type DryRunFunc func(ctx context.Context) (reason string, err error)
 
 // probeStart repeats a failed attempt, because the agent may have been changing the configuration.
-func probeStart(ctx context.Context, dryRun DryRunFunc) postgres.ProbeResult {
+func probeStart(ctx context.Context, dryRun DryRunFunc) feature.ProbeResult {
 	reason, err := dryRun(ctx)
 	if reason != "" || err != nil {
 		reason, err = dryRun(ctx)
 	}
 	switch {
 	case err != nil:
-		return queryFailedResult(postgres.ProbeStart, database{}, err)
+		return queryFailedResult(feature.ProbeStart, database{}, err)
 	case reason != "":
-		return failedResult(postgres.ProbeStart, "", reason,
+		return failedResult(feature.ProbeStart, "", reason,
 			"restore or correct on this member what the error names, or remove the setting that refers to it")
 	}
-	return newResult(postgres.ProbeStart, "", nil, "")
+	return newResult(feature.ProbeStart, "", nil, "")
 }
 
 // checkPermissions reports the paths that the server must write and cannot.
-func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
+func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalogFacts) feature.ProbeResult {
 	var directories []string
 	for name := range strings.SplitSeq(c.SocketDirs, ",") {
 		name = strings.Trim(name, ` "`)
@@ -55,7 +55,7 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	found, ok := op.RunOrAbandon(ctx, func() []datadir.UnwritablePath { return dir.FindUnwritablePaths(directories, c.LogDir) })
 	switch {
 	case !ok:
-		return queryFailedResult(postgres.ProbePermissions, database{}, ctx.Err())
+		return queryFailedResult(feature.ProbePermissions, database{}, ctx.Err())
 	case len(found) == 0:
 		return p.checkLockFilesAndSockets(dir)
 	}
@@ -63,22 +63,22 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 	if len(found) > 1 {
 		cause += fmt.Sprintf(", and %d more paths", len(found)-1)
 	}
-	return failedResult(postgres.ProbePermissions, "", cause, dir.PermissionRemedy(found...))
+	return failedResult(feature.ProbePermissions, "", cause, dir.PermissionRemedy(found...))
 }
 
 // checkLockFilesAndSockets reports a lock file or Unix socket that has been deleted, as cleanup jobs do. Only a start
 // creates them.
-func (p prober) checkLockFilesAndSockets(data *datadir.Dir) postgres.ProbeResult {
+func (p prober) checkLockFilesAndSockets(data *datadir.Dir) feature.ProbeResult {
 	if _, err := data.PostmasterPID(); err != nil {
-		return failedResult(postgres.ProbeLockFile, "", data.Join("postmaster.pid")+" is missing or does not name the running server",
+		return failedResult(feature.ProbeLockFile, "", data.Join("postmaster.pid")+" is missing or does not name the running server",
 			"run "+p.client.FormatMemberCommand("restart"))
 	}
 	dir, port := p.client.LocalAddress(true)
 	socket := filepath.Join(dir, ".s.PGSQL."+strconv.Itoa(port))
 	if _, err := os.Lstat(socket); filepath.IsAbs(dir) && errors.Is(err, fs.ErrNotExist) {
-		return failedResult(postgres.ProbeSocket, "", socket+" does not exist", "run "+p.client.FormatMemberCommand("restart"))
+		return failedResult(feature.ProbeSocket, "", socket+" does not exist", "run "+p.client.FormatMemberCommand("restart"))
 	}
-	return newResult(postgres.ProbePermissions, "", nil, "")
+	return newResult(feature.ProbePermissions, "", nil, "")
 }
 
 // describeMissingRecoveryFile describes a file that crash recovery or a promotion needs and would not find, or returns "".
@@ -112,7 +112,7 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
 
 // checkFilesNeededForRecovery reports the result of describeMissingRecoveryFile.
-func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Dir, c catalogFacts) postgres.ProbeResult {
+func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Dir, c catalogFacts) feature.ProbeResult {
 	type result struct {
 		missing string
 		err     error
@@ -123,20 +123,20 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 	})
 	switch {
 	case !ok || r.err != nil:
-		return queryFailedResult(postgres.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
+		return queryFailedResult(feature.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
 	case r.missing == "":
-		return newResult(postgres.ProbeWAL, "", nil, "")
+		return newResult(feature.ProbeWAL, "", nil, "")
 	}
 	remedy := "run " + p.client.FormatMemberCommand("reinit")
 	if !c.InRecovery {
 		remedy = "run `pgregent switchover --force`, then " + p.client.FormatMemberCommand("reinit")
 	}
-	return failedResult(postgres.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
+	return failedResult(feature.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
 }
 
 // checkSuspendedProcesses reports a process of the server that a signal or a debugger has suspended. A standby without
 // its startup process, for example, keeps acknowledging commits and cannot be promoted.
-func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) postgres.ProbeResult {
+func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) feature.ProbeResult {
 	suspended, ok := op.RunOrAbandon(ctx, func() []pgproc.Child {
 		postmaster, err := dir.PostmasterPID()
 		if err != nil {
@@ -146,15 +146,15 @@ func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) postgres.Pro
 	})
 	switch {
 	case !ok:
-		return queryFailedResult(postgres.ProbeProcesses, database{}, ctx.Err())
+		return queryFailedResult(feature.ProbeProcesses, database{}, ctx.Err())
 	case len(suspended) == 0:
-		return newResult(postgres.ProbeProcesses, "", nil, "")
+		return newResult(feature.ProbeProcesses, "", nil, "")
 	}
 	var pids []string
 	for _, c := range suspended {
 		pids = append(pids, strconv.Itoa(c.PID))
 	}
 	list := strings.Join(pids, " ")
-	return failedResult(postgres.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
+	return failedResult(feature.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
 		"run `kill -CONT "+list+"` on this member, or detach the debugger")
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 )
 
 const maxListedTables = 10
@@ -18,13 +18,13 @@ const unloggedSQL = `SELECT json_agg(oid::regclass ORDER BY oid) FROM pg_class c
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')`
 
 // probeUnloggedTables reports the tables whose rows no standby has.
-func probeUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) postgres.ProbeResult {
+func probeUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) feature.ProbeResult {
 	var tables []string
 	if err := queryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
-		return queryFailedResult(postgres.ProbeLogged, db, err)
+		return queryFailedResult(feature.ProbeLogged, db, err)
 	}
 	if len(tables) == 0 {
-		return newResult(postgres.ProbeLogged, db.Name, nil, "")
+		return newResult(feature.ProbeLogged, db.Name, nil, "")
 	}
 	listed := tables[:min(len(tables), maxListedTables)]
 	cause := "a failover, switchover or crash empties the unlogged tables " + strings.Join(listed, ", ")
@@ -35,6 +35,6 @@ func probeUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) 
 	for _, table := range listed {
 		statements = append(statements, "ALTER TABLE "+table+" SET LOGGED")
 	}
-	return failedResult(postgres.ProbeLogged, db.Name, cause,
+	return failedResult(feature.ProbeLogged, db.Name, cause,
 		adviseSQLInDatabase(db, strings.Join(statements, "; "))+", which locks each table while rewriting it")
 }

@@ -56,7 +56,7 @@ func (m *Manager) checkHBALockout(p configItems) string {
 	return ""
 }
 
-// CheckHBA implements postgres.AccessChecker.
+// CheckHBA implements feature.AccessChecker.
 func (m *Manager) CheckHBA(lines, memberHosts []string) error {
 	hba := strings.Join(lines, "\n") + "\n"
 	if why := m.checkHBALockout(configItems{itemHBA: hba}); why != "" {

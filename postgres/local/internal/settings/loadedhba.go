@@ -120,7 +120,7 @@ func (h *hbaVersions) inEffect() ([]string, error) {
 	return slices.Sorted(maps.Keys(h.versions)), nil
 }
 
-// ReadHBA implements postgres.AccessChecker. It queries the server only until that has provably loaded the present file.
+// ReadHBA implements feature.AccessChecker. It queries the server only until that has provably loaded the present file.
 func (m *Manager) ReadHBA(ctx context.Context) ([]string, error) {
 	m.readingHBA.Lock()
 	defer m.readingHBA.Unlock()

@@ -10,18 +10,18 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
-// Check implements postgres.Upgrader.CheckUpgrade.
-func (u *Upgrader) Check(ctx context.Context, target postgres.UpgradeTarget) (result postgres.UpgradeCheck, err error) {
+// CheckUpgrade implements feature.Upgrader.
+func (u *Upgrader) CheckUpgrade(ctx context.Context, target feature.UpgradeTarget) (result feature.UpgradeCheck, err error) {
 	defer op.WrapError(&err, "check upgrade")
 	result.FromMajor = u.programs.Major()
 	earlier := u.currentRecord()
-	if earlier.Phase != postgres.UpgradeNone && earlier.Phase != postgres.UpgradePrepared {
+	if earlier.Phase != feature.UpgradeNone && earlier.Phase != feature.UpgradePrepared {
 		result.Blockers = []string{errEarlierUpgrade(earlier).Error()}
 		return result, nil
 	}

@@ -10,18 +10,18 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// Commit implements postgres.Upgrader.CommitUpgrade.
-func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
+// CommitUpgrade implements feature.Upgrader.
+func (u *Upgrader) CommitUpgrade(ctx context.Context, id string) (err error) {
 	defer op.WrapError(&err, "commit upgrade")
-	record, err := u.requirePhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
-	if err != nil || record.Phase == postgres.UpgradeCommitted {
+	record, err := u.requirePhase(id, feature.UpgradeLinked, feature.UpgradeCommitting, feature.UpgradeCommitted)
+	if err != nil || record.Phase == feature.UpgradeCommitted {
 		return err
 	}
 	if err := cmp.Or(ctx.Err(), u.dir.CheckStopped()); err != nil {
@@ -30,20 +30,20 @@ func (u *Upgrader) Commit(ctx context.Context, id string) (err error) {
 	return u.commit(record)
 }
 
-// CommitForClone implements postgres.Upgrader.UpgradeByClone.
-func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
+// UpgradeByClone implements feature.Upgrader.
+func (u *Upgrader) UpgradeByClone(ctx context.Context, id string, target feature.UpgradeTarget) (err error) {
 	defer op.WrapError(&err, "upgrade by clone")
 	switch earlier := u.currentRecord(); {
-	case earlier.Phase != postgres.UpgradeCommitting && earlier.Phase != postgres.UpgradeCommitted:
+	case earlier.Phase != feature.UpgradeCommitting && earlier.Phase != feature.UpgradeCommitted:
 	case earlier.ID == id:
-		return u.Commit(ctx, id)
+		return u.CommitUpgrade(ctx, id)
 	default:
 		// This member has missed a whole upgrade, and still has the old files of the one before that.
 		if err := u.RemoveOldVersion(ctx); err != nil {
 			return err
 		}
 	}
-	if err := u.RollBack(ctx); err != nil {
+	if err := u.RollBackUpgrade(ctx); err != nil {
 		return err
 	}
 	if err := u.dir.CheckStopped(); err != nil {
@@ -58,7 +58,7 @@ func (u *Upgrader) CommitForClone(ctx context.Context, id string, target postgre
 }
 
 func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
-	if err := u.enterPhase(record, postgres.UpgradeCommitting); err != nil {
+	if err := u.enterPhase(record, feature.UpgradeCommitting); err != nil {
 		return err
 	}
 	if record.ByClone {
@@ -73,10 +73,10 @@ func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
 			return err
 		}
 	}
-	if err := u.switchToNewPrograms(record); err != nil {
+	if err := u.programs.SwitchToUpgraded(u.dir, record); err != nil {
 		return err
 	}
-	return u.enterPhase(record, postgres.UpgradeCommitted)
+	return u.enterPhase(record, feature.UpgradeCommitted)
 }
 
 // installNewCluster puts the new data directory in place. Each step can be repeated, and the last one is atomic.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -33,7 +33,7 @@ func linkedStandby(t *testing.T) (l layout, root string) {
 	t.Helper()
 	root = t.TempDir()
 	l = layoutOf(datadir.UpgradeRecord{DataDir: filepath.Join(root, "data"),
-		UpgradeState: postgres.UpgradeState{FromMajor: 15, ToMajor: 17}})
+		UpgradeState: feature.UpgradeState{FromMajor: 15, ToMajor: 17}})
 	writeFiles(t, l.data, "old", "PG_VERSION", "global/pg_control", "postgresql.conf", "conf.d/a.conf", "postmaster.opts")
 	writeFiles(t, l.newDir(), "new", "PG_VERSION", "global/pg_control", "pg_wal/0001", "pg_wal/0002")
 	writeFiles(t, root, "old", "wal/0001", "wal/archive_status/0001.ready", "space/PG_15_1/5/1")
@@ -71,20 +71,20 @@ func TestInstallResumesAfterEveryStep(t *testing.T) {
 func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	l, root := linkedStandby(t)
 	log := slog.New(slog.DiscardHandler)
-	u := New(&datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs.New(log), nil, nil, log)
-	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: postgres.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
-	require.NoError(t, u.enterPhase(record, postgres.UpgradeLinking))
+	u := &Upgrader{dir: &datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs: programs.New(log), log: log}
+	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: feature.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
+	require.NoError(t, u.enterPhase(record, feature.UpgradeLinking))
 	require.NoError(t, moveAndDisableOldCluster(l))
 	orphan := exec.CommandContext(t.Context(), "sleep", "600")
 	orphan.Env = []string{u.processTagEnv()}
 	require.NoError(t, orphan.Start())
 	require.Eventually(t, func() bool { return len(pgproc.FindPIDsByEnv(u.processTagEnv())) == 1 }, time.Minute, time.Millisecond)
 
-	require.NoError(t, u.RollBack(t.Context()))
+	require.NoError(t, u.RollBackUpgrade(t.Context()))
 	require.Empty(t, pgproc.FindPIDsByEnv(u.processTagEnv()))
 	require.Error(t, orphan.Wait())
 	require.FileExists(t, controlFile(l.data))
 	require.FileExists(t, filepath.Join(l.data, "standby.signal"))
 	require.NoDirExists(t, filepath.Join(root, "space", "PG_17_1"))
-	require.Zero(t, u.State())
+	require.Zero(t, u.currentRecord().UpgradeState)
 }

@@ -57,7 +57,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p oldClusterInfo, in
 		return 0, blockers, err
 	}
 
-	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from}
+	old := cluster{dataDir: l.old, binDir: u.programs.BinDir(), major: l.from}
 	if err := u.copySchema(ctx, s, old, filepath.Join(work, "schema.sql")); err != nil {
 		return 0, []string{fmt.Sprintf("the schema cannot be copied for a dry run: %v", err)}, nil
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
-// RunPostUpgradeMaintenance implements postgres.Upgrader. The steps are in the order of their urgency.
+// RunPostUpgradeMaintenance implements feature.Upgrader. The steps are in the order of their urgency.
 func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
 	defer op.WrapError(&err, "finish upgrade")
 	connect := connector(u.connectToRunningServer)

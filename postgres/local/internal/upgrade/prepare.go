@@ -7,27 +7,27 @@ import (
 	"os"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// Prepare implements postgres.Upgrader.PrepareUpgrade.
-func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.UpgradeTarget) (err error) {
+// PrepareUpgrade implements feature.Upgrader.
+func (u *Upgrader) PrepareUpgrade(ctx context.Context, id string, target feature.UpgradeTarget) (err error) {
 	defer op.WrapError(&err, "prepare upgrade")
 	switch earlier := u.currentRecord(); earlier.Phase {
-	case postgres.UpgradeNone, postgres.UpgradePrepared:
+	case feature.UpgradeNone, feature.UpgradePrepared:
 		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).oldClusterInfoFile()) {
 			return nil
 		}
 	default:
-		if earlier.ID == id && earlier.Phase != postgres.UpgradeLinking {
+		if earlier.ID == id && earlier.Phase != feature.UpgradeLinking {
 			return nil
 		}
 		return errEarlierUpgrade(earlier)
 	}
-	if err := u.RollBack(ctx); err != nil {
+	if err := u.RollBackUpgrade(ctx); err != nil {
 		return err
 	}
 	record, err := u.newRecord(ctx, id, target)
@@ -46,7 +46,7 @@ func (u *Upgrader) Prepare(ctx context.Context, id string, target postgres.Upgra
 	if err := u.createWorkDir(ctx, l, p); err != nil {
 		return errors.Join(err, os.RemoveAll(l.work))
 	}
-	return u.enterPhase(record, postgres.UpgradePrepared)
+	return u.enterPhase(record, feature.UpgradePrepared)
 }
 
 // createWorkDir creates the work directory with oldClusterInfoFile and, on a primary, the empty new cluster.
@@ -68,7 +68,7 @@ func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p oldClusterInfo
 }
 
 func errEarlierUpgrade(record datadir.UpgradeRecord) error {
-	if record.Phase == postgres.UpgradeCommitted {
+	if record.Phase == feature.UpgradeCommitted {
 		return fmt.Errorf("the files of PostgreSQL %d from the last upgrade still exist: remove them first", record.FromMajor)
 	}
 	return fmt.Errorf("the upgrade %s is in the phase %s: complete it or roll it back first", record.ID, record.Phase)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -15,12 +16,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// UpgradePrimary implements postgres.Upgrader.
-func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.UpgradeResult, err error) {
+// UpgradePrimary implements feature.Upgrader.
+func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ feature.UpgradeResult, err error) {
 	defer op.WrapError(&err, "upgrade primary")
-	record, err := u.requirePhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
-		postgres.UpgradeCommitted)
-	if err != nil || record.Phase != postgres.UpgradePrepared {
+	record, err := u.requirePhase(id, feature.UpgradePrepared, feature.UpgradeLinked, feature.UpgradeCommitting,
+		feature.UpgradeCommitted)
+	if err != nil || record.Phase != feature.UpgradePrepared {
 		return record.Result, err
 	}
 	l := layoutOf(record)
@@ -39,7 +40,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 		return record.Result, fmt.Errorf("the primary was not shut down cleanly: its state is %q", control.State)
 	}
 
-	if err := u.enterPhase(record, postgres.UpgradeLinking); err != nil {
+	if err := u.enterPhase(record, feature.UpgradeLinking); err != nil {
 		return record.Result, err
 	}
 	if err := renameDurably(l.data, l.old); err != nil {
@@ -50,12 +51,12 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ postgres.Up
 	if err := atomicfile.Remove(filepath.Join(l.old, "standby.signal")); err != nil {
 		return record.Result, err
 	}
-	old := cluster{dataDir: l.old, binDir: u.oldBinDir(), major: l.from, original: true}
+	old := cluster{dataDir: l.old, binDir: u.programs.BinDir(), major: l.from, original: true}
 	record.Result, err = u.runLinkUpgrade(ctx, id, l, p, old)
 	if err != nil {
-		return postgres.UpgradeResult{}, err
+		return feature.UpgradeResult{}, err
 	}
-	return record.Result, u.enterPhase(record, postgres.UpgradeLinked)
+	return record.Result, u.enterPhase(record, feature.UpgradeLinked)
 }
 
 // readControlOfStoppedServer returns the pg_control of the data directory, which must be complete and not in use.
@@ -85,8 +86,8 @@ const _ = uint(19 - datadir.MaxMajor)
 
 // runLinkUpgrade upgrades the stopped cluster old into the new directory of l, and saves the stream for the standbys. The
 // result is on disk when it returns. A dry run takes the same path.
-func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p oldClusterInfo, old cluster) (postgres.UpgradeResult, error) {
-	var none postgres.UpgradeResult
+func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p oldClusterInfo, old cluster) (feature.UpgradeResult, error) {
+	var none feature.UpgradeResult
 	before, err := datadir.ReadControl(old.dataDir) // every start of the old server adds a checkpoint
 	if err != nil {
 		return none, err
@@ -124,7 +125,7 @@ func (u *Upgrader) runLinkUpgrade(ctx context.Context, id string, l layout, p ol
 		return none, fmt.Errorf("the new cluster was not shut down cleanly: its state is %q", after.State)
 	}
 	m := streamManifest{ID: id, OldSystemID: before.SystemID, Checksums: before.DataChecksums,
-		Result: postgres.UpgradeResult{SystemID: after.SystemID, Checkpoint: before.Checkpoint}}
+		Result: feature.UpgradeResult{SystemID: after.SystemID, Checkpoint: before.Checkpoint}}
 	if err := saveStandbyStream(ctx, l, m, after); err != nil {
 		return none, fmt.Errorf("save the files for the standbys: %w", err)
 	}

@@ -2,68 +2,19 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"slices"
-	"strconv"
-	"strings"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// programsFile is the file in StateDir that names the programs that the last upgrade switched to. It outlives the
-// upgrade, because the configuration file need not be changed.
-const programsFile = "upgraded-bin-dir.json"
-
-// locateCurrentPrograms locates the programs when the agent starts. Those of the last upgrade apply if the configured
-// ones are older or have been uninstalled, unless an operator has put back data of the older version.
-func (u *Upgrader) locateCurrentPrograms(binDir string, binNames map[string]string) error {
-	configuredErr := u.programs.LocatePrograms(binDir, binNames)
-	var upgraded postgres.UpgradeTarget
-	if record := u.currentRecord(); record.Phase == postgres.UpgradeCommitting {
-		upgraded = postgres.UpgradeTarget{Major: record.ToMajor, BinDir: record.BinDir}
-	} else if text, found := u.dir.ReadMarker(programsFile); found {
-		if err := json.Unmarshal([]byte(text), &upgraded); err != nil {
-			return fmt.Errorf("cannot read %s: set BinDir to the version of the data directory and remove the file: %w",
-				filepath.Join(u.dir.StateDir, programsFile), err)
-		}
-	}
-	dataMajor, err := datadir.ReadMajor(u.dir.Path)
-	otherData := err == nil && dataMajor != upgraded.Major && !u.MayHaveOldVersionData()
-	if upgraded.Major <= u.programs.Major() || otherData {
-		return configuredErr
-	}
-	u.log.Info("using the programs of the last major upgrade instead of the configured ones", "bin_dir", upgraded.BinDir)
-	return u.programs.LocatePrograms(upgraded.BinDir, nil)
-}
-
-// switchToNewPrograms makes the new programs the current ones, also for later runs of the agent.
-func (u *Upgrader) switchToNewPrograms(record datadir.UpgradeRecord) error {
-	content, _ := json.Marshal(postgres.UpgradeTarget{Major: record.ToMajor, BinDir: record.BinDir})
-	if err := u.dir.WriteMarker(programsFile, string(content)); err != nil {
-		return err
-	}
-	return u.programs.LocatePrograms(record.BinDir, nil)
-}
-
-// oldBinDir returns the directory of the current programs.
-func (u *Upgrader) oldBinDir() string {
-	path := u.programs.Paths()["postgres"]
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved
-	}
-	return filepath.Dir(path)
-}
-
 // findNewPrograms returns the directory of a complete installation of the target version.
-func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeTarget) (string, error) {
+func (u *Upgrader) findNewPrograms(ctx context.Context, target feature.UpgradeTarget) (string, error) {
 	from := u.programs.Major()
 	switch {
 	case target.Major <= from:
@@ -79,25 +30,11 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target postgres.UpgradeT
 		}
 		return dir, u.checkInstallation(ctx, dir, target.Major)
 	}
-	dir, err := u.FindPrograms(target.Major)
+	dir, err := u.programs.FindBinDir(target.Major)
 	if err != nil {
 		return "", fmt.Errorf("%w, or name its bin directory with --bin-dir", err)
 	}
 	return dir, u.checkInstallation(ctx, dir, target.Major)
-}
-
-// FindPrograms returns the bin directory of a major version, which may be the current one.
-func (u *Upgrader) FindPrograms(major int) (string, error) {
-	if major == u.programs.Major() {
-		return u.oldBinDir(), nil
-	}
-	candidates := binDirCandidates(u.oldBinDir(), u.programs.Major(), major)
-	for _, dir := range candidates {
-		if fsutil.Exists(filepath.Join(dir, "postgres")) {
-			return dir, nil
-		}
-	}
-	return "", fmt.Errorf("PostgreSQL %d was not found in %s: install it", major, strings.Join(candidates, " or "))
 }
 
 // resolveTrustedDir returns a bin directory without symbolic links, or an error if another user of this machine could put
@@ -121,24 +58,6 @@ func resolveTrustedDir(name string) (string, error) {
 		}
 	}
 	return dir, nil
-}
-
-var numberPattern = regexp.MustCompile(`\d+`)
-
-// binDirCandidates returns the directories in which to look for the version to: the current one with its version number
-// replaced, and those of the Debian and RPM packages.
-func binDirCandidates(current string, from, to int) []string {
-	candidates := []string{fmt.Sprintf("/usr/lib/postgresql/%d/bin", to), fmt.Sprintf("/usr/pgsql-%d/bin", to)}
-	sibling := numberPattern.ReplaceAllStringFunc(current, func(number string) string {
-		if number == strconv.Itoa(from) {
-			return strconv.Itoa(to)
-		}
-		return number
-	})
-	if sibling == current {
-		return candidates
-	}
-	return append([]string{sibling}, slices.DeleteFunc(candidates, func(dir string) bool { return dir == sibling })...)
 }
 
 // checkInstallation checks that binDir has the programs of the version major that the upgrade and the agent need.

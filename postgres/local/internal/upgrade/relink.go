@@ -18,22 +18,23 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Relink implements postgres.Upgrader.RelinkStandby.
+// RelinkStandby implements feature.Upgrader.
 //
 // A standby that stopped at the primary's shutdown checkpoint has the same rows in the same pages as the primary had
 // when pg_upgrade linked its files. Its own files can therefore take their place. Sizes and checksums of the files
 // prove nothing, because hint bits and empty pages differ.
-func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err error) {
+func (u *Upgrader) RelinkStandby(ctx context.Context, id string, stream io.Reader) (err error) {
 	defer op.WrapError(&err, "relink standby")
-	record, err := u.requirePhase(id, postgres.UpgradePrepared, postgres.UpgradeLinked, postgres.UpgradeCommitting,
-		postgres.UpgradeCommitted)
-	if err != nil || record.Phase != postgres.UpgradePrepared {
+	record, err := u.requirePhase(id, feature.UpgradePrepared, feature.UpgradeLinked, feature.UpgradeCommitting,
+		feature.UpgradeCommitted)
+	if err != nil || record.Phase != feature.UpgradePrepared {
 		return err
 	}
 	l := layoutOf(record)
@@ -79,7 +80,7 @@ func (u *Upgrader) Relink(ctx context.Context, id string, stream io.Reader) (err
 		return err
 	}
 	record.Result = m.Result
-	return u.enterPhase(record, postgres.UpgradeLinked)
+	return u.enterPhase(record, feature.UpgradeLinked)
 }
 
 func readManifest(archive *tar.Reader) (streamManifest, error) {
@@ -101,15 +102,15 @@ func (m streamManifest) checkStandbyMatches(id string, c datadir.Control) error 
 	case m.ID != id:
 		return fmt.Errorf("the stream belongs to the upgrade %q, expected %s", m.ID, id)
 	case m.OldSystemID != c.SystemID:
-		return fmt.Errorf("%w: %w", postgres.ErrNotAtCheckpoint, postgres.ErrSystemID)
+		return fmt.Errorf("%w: %w", feature.ErrNotAtCheckpoint, postgres.ErrSystemID)
 	case m.Checksums != c.DataChecksums:
-		return fmt.Errorf("%w: only one of the primary and the standby has data checksums", postgres.ErrNotAtCheckpoint)
+		return fmt.Errorf("%w: only one of the primary and the standby has data checksums", feature.ErrNotAtCheckpoint)
 	case c.State != postgres.ControlShutDownInRecovery:
-		return fmt.Errorf("%w: its state is %q", postgres.ErrNotAtCheckpoint, c.State)
+		return fmt.Errorf("%w: its state is %q", feature.ErrNotAtCheckpoint, c.State)
 	case c.Checkpoint != want:
-		return fmt.Errorf("%w: its last checkpoint is at %v, expected %v", postgres.ErrNotAtCheckpoint, c.Checkpoint, want)
+		return fmt.Errorf("%w: its last checkpoint is at %v, expected %v", feature.ErrNotAtCheckpoint, c.Checkpoint, want)
 	case !isNotBeyondCheckpoint(c.MinRecovery, want):
-		return fmt.Errorf("%w: it has replayed WAL up to %v, beyond %v", postgres.ErrNotAtCheckpoint, c.MinRecovery, want)
+		return fmt.Errorf("%w: it has replayed WAL up to %v, beyond %v", feature.ErrNotAtCheckpoint, c.MinRecovery, want)
 	}
 	return nil
 }
@@ -224,7 +225,7 @@ func linkRelations(ctx context.Context, l layout, relations map[string]string) e
 			return err
 		}
 		if !slices.Contains(files[from], from) {
-			return fmt.Errorf("%w: it lacks the file %q", postgres.ErrNotAtCheckpoint, from)
+			return fmt.Errorf("%w: it lacks the file %q", feature.ErrNotAtCheckpoint, from)
 		}
 		for _, file := range files[from] {
 			suffix := strings.TrimPrefix(file, from)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -58,7 +59,7 @@ func TestLinkRelations(t *testing.T) {
 
 func TestCheckStandby(t *testing.T) {
 	at := wal.Position{Timeline: 2, LSN: 0x3000028}
-	m := streamManifest{ID: "1", OldSystemID: "7", Result: postgres.UpgradeResult{Checkpoint: at}}
+	m := streamManifest{ID: "1", OldSystemID: "7", Result: feature.UpgradeResult{Checkpoint: at}}
 	good := postgres.Control{SystemID: "7", State: postgres.ControlShutDownInRecovery, Checkpoint: at,
 		MinRecovery: wal.Position{Timeline: 2, LSN: 0x30000A0}}
 	require.NoError(t, m.checkStandbyMatches("1", datadir.Control{Control: good}))
@@ -73,6 +74,6 @@ func TestCheckStandby(t *testing.T) {
 	} {
 		c := good
 		change(&c)
-		require.ErrorIs(t, m.checkStandbyMatches("1", datadir.Control{Control: c}), postgres.ErrNotAtCheckpoint, name)
+		require.ErrorIs(t, m.checkStandbyMatches("1", datadir.Control{Control: c}), feature.ErrNotAtCheckpoint, name)
 	}
 }

@@ -5,29 +5,29 @@ import (
 	"context"
 	"errors"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
-// RollBack implements postgres.Upgrader.RollBackUpgrade.
+// RollBackUpgrade implements feature.Upgrader.
 //
 // The temporary servers that the upgrade starts with the new version write only to the new cluster's own catalogs,
 // never to a linked file, so the old cluster is intact until the commit.
-func (u *Upgrader) RollBack(ctx context.Context) (err error) {
+func (u *Upgrader) RollBackUpgrade(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "roll back upgrade")
 	record := u.currentRecord()
 	l := layoutOf(record)
 	switch record.Phase {
-	case postgres.UpgradeNone:
+	case feature.UpgradeNone:
 		return u.removeLeftovers(ctx)
-	case postgres.UpgradeCommitting, postgres.UpgradeCommitted:
-		return postgres.ErrUpgradeCommitted
-	case postgres.UpgradeLinked:
+	case feature.UpgradeCommitting, feature.UpgradeCommitted:
+		return feature.ErrUpgradeCommitted
+	case feature.UpgradeLinked:
 		// Record the earlier phase first, so that the new cluster cannot be committed after an interrupted rollback.
-		if err := u.enterPhase(record, postgres.UpgradeLinking); err != nil {
+		if err := u.enterPhase(record, feature.UpgradeLinking); err != nil {
 			return err
 		}
 	}
@@ -37,7 +37,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 	if err := u.stopLeftoverProcesses(ctx); err != nil {
 		return err
 	}
-	if record.Phase != postgres.UpgradePrepared && fsutil.Exists(l.old) {
+	if record.Phase != feature.UpgradePrepared && fsutil.Exists(l.old) {
 		if err := restoreOldCluster(l); err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func (u *Upgrader) RollBack(ctx context.Context) (err error) {
 	u.mu.Lock()
 	u.confirmed = nil
 	u.mu.Unlock()
-	return u.enterPhase(record, postgres.UpgradeNone)
+	return u.enterPhase(record, feature.UpgradeNone)
 }
 
 // restoreOldCluster moves the old data directory back to its place.
@@ -69,7 +69,7 @@ func (u *Upgrader) removeLeftovers(ctx context.Context) error {
 	data := u.realDataDir()
 	// If the data directory is missing, the work directory may hold the only cluster: the upgrade's state file can have
 	// been lost together with StateDir. Keep the work directory in that case.
-	abandoned := fsutil.Exists(data+workSuffix) && fsutil.Exists(controlFile(data)) && u.State().Phase == postgres.UpgradeNone
+	abandoned := fsutil.Exists(data+workSuffix) && fsutil.Exists(controlFile(data)) && u.currentRecord().Phase == feature.UpgradeNone
 	if !abandoned && !fsutil.Exists(data+checkSuffix) {
 		return nil
 	}
@@ -84,14 +84,14 @@ func (u *Upgrader) removeLeftovers(ctx context.Context) error {
 	return removeDir(data + checkSuffix)
 }
 
-// RemoveOldVersion implements postgres.Upgrader.RemoveOldVersion.
+// RemoveOldVersion implements feature.Upgrader.RemoveOldVersion.
 func (u *Upgrader) RemoveOldVersion(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "remove old version")
 	record := u.currentRecord()
-	if record.Phase == postgres.UpgradeNone {
+	if record.Phase == feature.UpgradeNone {
 		return u.removeLeftovers(ctx)
 	}
-	if record.Phase != postgres.UpgradeCommitted {
+	if record.Phase != feature.UpgradeCommitted {
 		return errEarlierUpgrade(record)
 	}
 	if !record.ByClone { // otherwise the clone manages the old data
@@ -103,5 +103,5 @@ func (u *Upgrader) RemoveOldVersion(ctx context.Context) (err error) {
 			}
 		}
 	}
-	return u.enterPhase(record, postgres.UpgradeNone)
+	return u.enterPhase(record, feature.UpgradeNone)
 }

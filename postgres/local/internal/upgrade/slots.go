@@ -48,7 +48,7 @@ func mayHaveLogicalSlots(dataDir string) bool {
 	})
 }
 
-// DrainSlots implements postgres.Upgrader. It also remembers the confirmed positions, which a server before version 17
+// DrainSlots implements feature.Upgrader. It also remembers the confirmed positions, which a server before version 17
 // does not save when it shuts down.
 func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 	defer op.WrapError(&err, "drain logical slots")

@@ -18,7 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
@@ -37,10 +37,10 @@ const (
 
 // streamManifest is the first entry of the archive that the primary sends to the standbys, and describes the rest.
 type streamManifest struct {
-	ID          string                 `json:"id"`
-	OldSystemID string                 `json:"old_system_id"`
-	Checksums   bool                   `json:"checksums"`
-	Result      postgres.UpgradeResult `json:"result"`
+	ID          string                `json:"id"`
+	OldSystemID string                `json:"old_system_id"`
+	Checksums   bool                  `json:"checksums"`
+	Result      feature.UpgradeResult `json:"result"`
 	// Relations maps the new path of each linked relation to its old path. The paths are those of the first segment of
 	// the main fork, relative to the data directory. The list does not name the other files, because a standby need not
 	// have the same: it builds its own free space map, and lacks the empty pages by which a bulk load extends a table.
@@ -199,10 +199,10 @@ func writeEntry(archive *tar.Writer, dataDir string, e clusterFile) error {
 	return errors.Join(err, file.Close())
 }
 
-// OpenStream implements postgres.Upgrader.OpenUpgradeStream.
-func (u *Upgrader) OpenStream(id string) (_ io.ReadCloser, err error) {
+// OpenUpgradeStream implements feature.Upgrader.
+func (u *Upgrader) OpenUpgradeStream(_ context.Context, id string) (_ io.ReadCloser, err error) {
 	defer op.WrapError(&err, "open upgrade stream")
-	record, err := u.requirePhase(id, postgres.UpgradeLinked, postgres.UpgradeCommitting, postgres.UpgradeCommitted)
+	record, err := u.requirePhase(id, feature.UpgradeLinked, feature.UpgradeCommitting, feature.UpgradeCommitted)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}

@@ -1,11 +1,15 @@
 // Package upgrade upgrades a data directory to a later major version: a primary with pg_upgrade --link, and a standby
-// with hard links to its own files. postgres.Upgrader documents the operations and their phases.
+// with hard links to its own files. feature.Upgrader documents the operations and their phases.
 //
 // For the data directory DATA of version 15, it uses these directories:
 //
 //	DATA.upgrade-check  the scratch clusters of a preflight check
 //	DATA.upgrade        the new data directory until the commit, and the stream for the standbys
 //	DATA.pg15           the old data directory
+//
+// An upgrade renames the data directory and creates hard links next to it, so it must not be a mount point and its
+// parent must be writable. The primary renames it before pg_upgrade runs, so that neither Observe nor the guard mistakes
+// the servers that pg_upgrade starts for the member's own.
 //
 // Each operation records its phase before it changes the old data directory. The commit and the rollback derive their
 // remaining steps from the files that exist, so they can be repeated after a crash.
@@ -21,14 +25,15 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
-// Upgrader implements postgres.Upgrader for one data directory.
+// Upgrader implements feature.Upgrader for one data directory.
 type Upgrader struct {
 	dir      *datadir.Dir
 	programs *programs.Runner
@@ -42,30 +47,11 @@ type Upgrader struct {
 	confirmed map[string]string
 }
 
-// New returns an Upgrader. It does no I/O. LoadStateAndPrograms must be called next.
-func New(dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client, slotManager *slots.Manager, log *slog.Logger) *Upgrader {
-	return &Upgrader{dir: dir, programs: runner, client: client, slots: slotManager, log: log}
-}
-
-// LoadStateAndPrograms reads the state of an upgrade and locates the programs: the configured ones, unless an upgrade
-// has replaced them.
-func (u *Upgrader) LoadStateAndPrograms(binDir string, binNames map[string]string) error {
-	record, err := u.dir.ReadUpgradeRecord()
-	if err != nil {
-		return err
-	}
-	u.setRecord(record)
-	return u.locateCurrentPrograms(binDir, binNames)
-}
-
-// State returns the state of the upgrade. It does no I/O and is safe for concurrent use.
-func (u *Upgrader) State() postgres.UpgradeState { return u.currentRecord().UpgradeState }
-
-// MayHaveOldVersionData reports whether the data directory may still be of the old version although the new programs are in
-// use.
-func (u *Upgrader) MayHaveOldVersionData() bool {
-	_, outdated := u.dir.ReadMarker(datadir.OutdatedMarker)
-	return outdated || u.State().Phase == postgres.UpgradeCommitting
+// Attach adds major upgrades to a server. It does no I/O.
+func Attach(c component.Core, f *component.Features) {
+	u := &Upgrader{dir: c.Dir, programs: c.Programs, client: c.Client, slots: c.Slots, log: c.Log, record: c.Upgrade}
+	f.Upgrade = u
+	f.UpgradeState = func() feature.UpgradeState { return u.currentRecord().UpgradeState }
 }
 
 func (u *Upgrader) currentRecord() datadir.UpgradeRecord {
@@ -81,10 +67,10 @@ func (u *Upgrader) setRecord(record datadir.UpgradeRecord) {
 }
 
 // enterPhase durably records a phase.
-func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase postgres.UpgradePhase) error {
+func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase feature.UpgradePhase) error {
 	record.Phase = phase
 	var err error
-	if phase == postgres.UpgradeNone {
+	if phase == feature.UpgradeNone {
 		record = datadir.UpgradeRecord{}
 		err = u.dir.RemoveMarker(datadir.UpgradeFile)
 	} else {
@@ -104,9 +90,9 @@ func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase postgres.Upgra
 }
 
 // requirePhase returns the state of the upgrade, provided that it has the given id and is in one of the phases.
-func (u *Upgrader) requirePhase(id string, phases ...postgres.UpgradePhase) (datadir.UpgradeRecord, error) {
+func (u *Upgrader) requirePhase(id string, phases ...feature.UpgradePhase) (datadir.UpgradeRecord, error) {
 	record := u.currentRecord()
-	if record.Phase == postgres.UpgradeNone || record.ID != id {
+	if record.Phase == feature.UpgradeNone || record.ID != id {
 		return record, fmt.Errorf("this member was not prepared for the upgrade %s", id)
 	}
 	if !slices.Contains(phases, record.Phase) {
@@ -116,13 +102,13 @@ func (u *Upgrader) requirePhase(id string, phases ...postgres.UpgradePhase) (dat
 }
 
 // newRecord returns the initial state of an upgrade of the data directory to target, without a phase.
-func (u *Upgrader) newRecord(ctx context.Context, id string, target postgres.UpgradeTarget) (datadir.UpgradeRecord, error) {
+func (u *Upgrader) newRecord(ctx context.Context, id string, target feature.UpgradeTarget) (datadir.UpgradeRecord, error) {
 	binDir, err := u.findNewPrograms(ctx, target)
 	if err != nil {
 		return datadir.UpgradeRecord{}, err
 	}
 	return datadir.UpgradeRecord{
-		UpgradeState: postgres.UpgradeState{ID: id, FromMajor: u.programs.Major(), ToMajor: target.Major},
+		UpgradeState: feature.UpgradeState{ID: id, FromMajor: u.programs.Major(), ToMajor: target.Major},
 		DataDir:      u.realDataDir(),
 		BinDir:       binDir,
 	}, nil

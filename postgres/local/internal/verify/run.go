@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -23,7 +24,7 @@ const checksumsSQL = "current_setting('data_checksums') = 'on'"
 // verificationRun holds the sessions and the accumulating result of one call of Verify.
 type verificationRun struct {
 	*Verifier
-	options   postgres.VerifyOptions
+	options   feature.VerifyOptions
 	local     *session
 	peers     []peer
 	isStandby bool

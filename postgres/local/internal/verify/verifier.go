@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -58,7 +59,7 @@ func New(cfg Config, dir *datadir.Dir, client *pgclient.Client, inspector *remot
 }
 
 // Verify runs a verification after any that is in progress. It returns when ctx ends, even if a read hangs.
-func (v *Verifier) Verify(ctx context.Context, options postgres.VerifyOptions) postgres.Verification {
+func (v *Verifier) Verify(ctx context.Context, options feature.VerifyOptions) postgres.Verification {
 	r := &verificationRun{Verifier: v, options: options}
 	if options.CheckpointOnly {
 		return r.execute(ctx, r.requestCheckpoint)

@@ -1,10 +1,10 @@
-package local
+package probe
 
 import (
 	"context"
 	"encoding/json"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -19,7 +19,7 @@ const installedVersionsSQL = `
 			WHERE collprovider = 'c' AND collcollate !~* '^(C|POSIX)($|[.])'),
 		'icu', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation WHERE collname = 'und-x-icu')))`
 
-// inspectSQL returns a postgres.Inspection as JSON.
+// inspectSQL returns a feature.Inspection as JSON.
 const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'dependents', ` + dependentsSQL + `,
 	'replay_blockers', ` + describeReplayBlockersSQL + `,
@@ -36,12 +36,11 @@ const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 				WHERE last_failed_time > coalesce(last_archived_time, '-infinity')))
 		FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready') END)`
 
-// Inspect queries the running server over a connection of its own. It is safe for concurrent use. Pass it as
-// rest.Options.Inspect to make the result available to `pgregent check`.
-func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
+// Inspect implements feature.Inspector.
+func (m *monitor) Inspect(ctx context.Context) (inspection feature.Inspection, err error) {
 	defer op.WrapError(&err, "inspect")
 	// Set statement_timeout, so that the server cancels the query even if this client has given up and disconnected.
-	conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
+	conn, err := m.Client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {
 		return inspection, err
 	}
@@ -53,6 +52,12 @@ func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, e
 	if err := json.Unmarshal([]byte(text), &inspection); err != nil {
 		return inspection, err
 	}
-	inspection.Indicators, err = s.indicators.Sample(ctx, conn)
+	inspection.Indicators, err = m.Sample(ctx, conn)
 	return inspection, err
 }
+
+// describeReplayBlockersSQL returns feature.Inspection.ReplayBlockers as JSON. Where PostgreSQL does not name the cause, it
+// omits young transactions, of which a busy standby always has some.
+const describeReplayBlockersSQL = `(SELECT json_agg(json_build_object('pid', pid, 'user', usename, 'database', datname,
+		'application_name', application_name) ORDER BY xact_start)
+	FROM (` + pgsql.ReplayBlockersSQL + `) b WHERE wait_event_type = 'Lock' OR xact_start < now() - interval '5 s')`

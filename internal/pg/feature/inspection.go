@@ -1,6 +1,9 @@
-package postgres
+package feature
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // Inspection holds facts about a running server that the HA loop does not need. They are collected on request, for
 // health checks that compare members.
@@ -40,4 +43,10 @@ type ArchiverStatus struct {
 	Archived int64 `json:"archived,omitempty"`
 	// FailedFile is the file of the latest attempt if that attempt failed, and otherwise empty.
 	FailedFile string `json:"failed_file,omitempty"`
+}
+
+// Inspector collects an Inspection.
+type Inspector interface {
+	// Inspect queries the running server over a connection of its own. It is safe for concurrent use.
+	Inspect(ctx context.Context) (Inspection, error)
 }

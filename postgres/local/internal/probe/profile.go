@@ -1,4 +1,4 @@
-package local
+package probe
 
 import (
 	"cmp"
@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -57,7 +57,7 @@ const hbaDigestsSQL = `(SELECT json_agg((SELECT encode(sha256(textsend(coalesce(
 			AND options IS DISTINCT FROM '{map=pgregent}'))
 	FROM unnest(ARRAY['', $1::text]) own)`
 
-// profileSQL returns a postgres.Profile with the dependencies that the shared catalogs show. A standby adds its replay
+// profileSQL returns a feature.Profile with the dependencies that the shared catalogs show. A standby adds its replay
 // position and its databases.
 const profileSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 	'settings', ` + effectiveSettingsSQL + `,
@@ -97,47 +97,46 @@ func sessionSettingsForProfile() map[string]string {
 	return map[string]string{"statement_timeout": "5s", "lc_messages": "C", "jit": "off", "standard_conforming_strings": "on"}
 }
 
-// Profile implements postgres.Profiler. Only a standby looks inside its databases.
-func (s *Server) Profile(ctx context.Context) (_ postgres.Profile, err error) {
+// Profile implements feature.Profiler. Only a standby looks inside its databases.
+func (m *monitor) Profile(ctx context.Context) (_ feature.Profile, err error) {
 	defer op.WrapError(&err, "profile")
-	conn, err := s.client.ConnectLocal(ctx, sessionSettingsForProfile())
+	conn, err := m.Client.ConnectLocal(ctx, sessionSettingsForProfile())
 	if err != nil {
-		return postgres.Profile{}, err
+		return feature.Profile{}, err
 	}
 	defer pgsql.Close(conn)
-	ownHost, _, _ := splitHostPort(s.cfg.Connect) // Open has validated it.
 	wasRestricted, err := isHBARestricted(ctx, conn)
 	if err != nil {
-		return postgres.Profile{}, err
+		return feature.Profile{}, err
 	}
-	text, err := pgsql.QueryText(ctx, conn, profileSQL, ownHost, s.client.WorkingCredentials(pgclient.Replication).Username)
+	text, err := pgsql.QueryText(ctx, conn, profileSQL, m.PeerHost, m.Client.WorkingCredentials(pgclient.Replication).Username)
 	if err != nil {
-		return postgres.Profile{}, err
+		return feature.Profile{}, err
 	}
 	var row struct {
-		postgres.Profile
+		feature.Profile
 		Replayed  string
 		Databases []string
 		Commands  map[string]string
 	}
 	if err := json.Unmarshal([]byte(text), &row); err != nil {
-		return postgres.Profile{}, err
+		return feature.Profile{}, err
 	}
 	p := row.Profile
-	maps.DeleteFunc(p.Settings, func(name string, _ postgres.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
+	maps.DeleteFunc(p.Settings, func(name string, _ feature.EffectiveSetting) bool { return pgconf.IsRecoveryParameter(name) })
 	// Configure can replace pg_hba.conf at any time, so the file is checked both before and after the query.
 	isRestricted, err := isHBARestricted(ctx, conn)
 	if err != nil {
-		return postgres.Profile{}, err
+		return feature.Profile{}, err
 	}
-	if wasRestricted || isRestricted || s.conf.LastApplied() == nil {
+	if wasRestricted || isRestricted || m.Conf.LastApplied() == nil {
 		p.HBA = nil
 	}
-	if p.BrokenCommands, err = s.findBrokenCommands(ctx, row.Commands); err != nil {
-		return postgres.Profile{}, err
+	if p.BrokenCommands, err = m.findBrokenCommands(ctx, row.Commands); err != nil {
+		return feature.Profile{}, err
 	}
-	p.Uses = append(p.Uses, s.databaseDependencies(ctx, row.Databases, row.Replayed)...)
-	slices.SortFunc(p.Uses, func(a, b postgres.Dependency) int {
+	p.Uses = append(p.Uses, m.databaseDependencies(ctx, row.Databases, row.Replayed)...)
+	slices.SortFunc(p.Uses, func(a, b feature.Dependency) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 	p.Uses = slices.Compact(p.Uses)
@@ -153,10 +152,10 @@ func isHBARestricted(ctx context.Context, conn *pgconn.PgConn) (bool, error) {
 }
 
 // missingLocales asks the server to load each locale, because its environment can differ from the agent's.
-func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []postgres.Dependency) (missing []string, _ error) {
+func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []feature.Dependency) (missing []string, _ error) {
 	const invalidParameterValue = "22023"
 	for _, d := range uses {
-		if d.Kind != postgres.DependsOnLocale {
+		if d.Kind != feature.DependsOnLocale {
 			continue
 		}
 		_, err := pgsql.QueryText(ctx, conn, "SELECT set_config('lc_time', $1, true)", d.Name)
@@ -174,7 +173,7 @@ func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []postgres.De
 type dependencyScan struct {
 	attemptedAt time.Duration
 	replayed    string // the replay position before the last successful scan
-	uses        []postgres.Dependency
+	uses        []feature.Dependency
 }
 
 // Each scan needs a session, so one Profile scans only the few databases that have waited longest.
@@ -185,11 +184,11 @@ const (
 
 // databaseDependencies returns the known dependencies of the databases. It scans none again while no WAL is replayed. A
 // database that cannot be scanned keeps its last result.
-func (s *Server) databaseDependencies(ctx context.Context, databases []string, replayed string) (uses []postgres.Dependency) {
+func (m *monitor) databaseDependencies(ctx context.Context, databases []string, replayed string) (uses []feature.Dependency) {
 	ctx, cancel := context.WithTimeout(ctx, scansTimeout)
 	defer cancel()
-	last := s.databaseScans
-	s.databaseScans = map[string]dependencyScan{}
+	last := m.databaseScans
+	m.databaseScans = map[string]dependencyScan{}
 	slices.SortFunc(databases, func(a, b string) int { return cmp.Compare(last[a].attemptedAt, last[b].attemptedAt) })
 	attempts := 0
 	for _, name := range databases {
@@ -197,20 +196,20 @@ func (s *Server) databaseDependencies(ctx context.Context, databases []string, r
 		mayScan := attempts < maxScansPerProfile && ctx.Err() == nil
 		if mayScan && scan.replayed != replayed {
 			attempts++
-			scan.attemptedAt = s.cfg.Now()
-			if found, err := s.queryDatabaseDependencies(ctx, name); err == nil {
+			scan.attemptedAt = m.Now()
+			if found, err := m.queryDatabaseDependencies(ctx, name); err == nil {
 				scan.replayed = replayed
 				scan.uses = found
 			}
 		}
-		s.databaseScans[name] = scan
+		m.databaseScans[name] = scan
 		uses = append(uses, scan.uses...)
 	}
 	return uses
 }
 
-func (s *Server) queryDatabaseDependencies(ctx context.Context, name string) (uses []postgres.Dependency, _ error) {
-	conn, err := s.client.ConnectLocalWithoutFallback(ctx, name, sessionSettingsForProfile())
+func (m *monitor) queryDatabaseDependencies(ctx context.Context, name string) (uses []feature.Dependency, _ error) {
+	conn, err := m.Client.ConnectLocalWithoutFallback(ctx, name, sessionSettingsForProfile())
 	if err != nil {
 		return nil, err
 	}

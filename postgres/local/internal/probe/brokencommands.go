@@ -1,4 +1,4 @@
-package local
+package probe
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
@@ -19,22 +19,22 @@ var errArchiveHangs = errors.New("timed out examining the paths in archive_comma
 
 // findBrokenCommands checks whether the programs and directories that the configured shell commands name exist, without
 // running the commands. It gives up when ctx ends, because the file system of a WAL archive may hang.
-func (s *Server) findBrokenCommands(ctx context.Context, commands map[string]string) ([]postgres.BrokenCommand, error) {
-	if !s.examiningCommands.TryLock() {
+func (m *monitor) findBrokenCommands(ctx context.Context, commands map[string]string) ([]feature.BrokenCommand, error) {
+	if !m.examiningCommands.TryLock() {
 		// An earlier call still hangs in the file system. Each further call would block another thread.
 		return nil, errArchiveHangs
 	}
-	broken, ok := op.RunOrAbandon(ctx, func() (broken []postgres.BrokenCommand) {
-		defer s.examiningCommands.Unlock()
+	broken, ok := op.RunOrAbandon(ctx, func() (broken []feature.BrokenCommand) {
+		defer m.examiningCommands.Unlock()
 		for _, setting := range slices.Sorted(maps.Keys(commands)) {
 			command := timelines.UnwrapCommand(commands[setting])
-			err := s.programs.CheckFirstProgram(ctx, s.cfg.DataDir, command)
+			err := m.Programs.CheckFirstProgram(ctx, m.Dir.Path, command)
 			suspected := err == nil && setting == "archive_command"
 			if suspected {
-				err = s.programs.CheckPathsInArguments(ctx, s.cfg.DataDir, command)
+				err = m.Programs.CheckPathsInArguments(ctx, m.Dir.Path, command)
 			}
 			if err != nil {
-				broken = append(broken, postgres.BrokenCommand{Setting: setting, Cause: err.Error(), Suspected: suspected})
+				broken = append(broken, feature.BrokenCommand{Setting: setting, Cause: err.Error(), Suspected: suspected})
 			}
 		}
 		return broken

@@ -1,6 +1,6 @@
-package local
+package probe
 
-// dependentsSQL is an expression for a postgres.Dependents as JSON. The column synced exists from version 17.
+// dependentsSQL is an expression for a feature.Dependents as JSON. The column synced exists from version 17.
 const dependentsSQL = `json_build_object(
 	'slots', (SELECT json_agg(json_build_object('name', slot_name, 'database', database, 'plugin', plugin, 'active', active)
 		ORDER BY slot_name) FROM pg_replication_slots s

@@ -1,6 +1,10 @@
-package postgres
+package feature
 
-import "context"
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/postgres"
+)
 
 // Prober tests a running server by doing what clients and standbys do.
 type Prober interface {
@@ -12,10 +16,10 @@ type Prober interface {
 
 // ProbeOptions selects the tests.
 type ProbeOptions struct {
-	Commit bool     // commit a transaction that changes no data
-	Login  bool     // open a session in every database
-	Peers  []Source // open a replication connection to each
-	Rewind bool     // also read from each peer as pg_rewind would, if Settings.UseRewind is set
+	Commit bool              // commit a transaction that changes no data
+	Login  bool              // open a session in every database
+	Peers  []postgres.Source // open a replication connection to each
+	Rewind bool              // also read from each peer as pg_rewind would, if Settings.UseRewind is set
 	// NextStart tests what the server needs only when it is restarted or promoted.
 	NextStart bool
 	// Repeated marks a run that the node repeats by itself after a failure, as opposed to one that an operator

@@ -1,8 +1,9 @@
-package backup
+package feature
 
 import (
 	"context"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -10,7 +11,7 @@ import (
 // [Replacement], which postgres.Status reports. The caller serializes the calls. Each can be repeated after a crash.
 type Replacer interface {
 	// StageReplacement is [Copier.CreateCopy] with [PurposeReplace]. It returns the existing copy if there is one.
-	StageReplacement(ctx context.Context, id string, repo Repository, r Recovery, progress func(string)) (Copy, error)
+	StageReplacement(ctx context.Context, id string, repo backup.Repository, r backup.Recovery, progress func(string)) (Copy, error)
 	// ForkReplacement promotes the copy to the given timeline, gives the cluster's own accounts the passwords that they
 	// have on the member's running server, and shuts the copy down. No client can connect to it meanwhile, and it archives
 	// nothing. The history file gets promotionID; see wal.PromotionCommentLine. The result holds the WAL of the new

@@ -1,4 +1,4 @@
-package postgres
+package feature
 
 // Dependents lists the replication slots, replication clients and long transactions of a running server, so that a
 // planned operation such as a switchover can report what it will interrupt.

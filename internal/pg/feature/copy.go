@@ -1,0 +1,97 @@
+package feature
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// ErrRecoveryFailed is wrapped by the error of [Copier.CreateCopy] if the backup or its WAL is at fault, and not the member.
+var ErrRecoveryFailed = errors.New("the recovery failed")
+
+// CopyPurpose says why a copy is made.
+type CopyPurpose string
+
+// Purposes of a copy.
+const (
+	// PurposeTest is a restore test. The copy runs at low priority and accepts only local connections.
+	PurposeTest CopyPurpose = "test"
+	// PurposeInspect is a read-only server next to the cluster, to which the cluster's users can connect.
+	PurposeInspect CopyPurpose = "inspect"
+	// PurposeReplace is like PurposeInspect, but the copy is laid out so that it can replace the member's data directory.
+	PurposeReplace CopyPurpose = "replace"
+)
+
+// Copier runs restored copies of the cluster next to a member's server. A copy cannot archive, subscribe or run
+// jobs, and stays in recovery unless it is verified. It is stopped and removed before it fills a file system that the member
+// uses. The methods are safe for concurrent use.
+type Copier interface {
+	// CurrentBranch returns the branch that the member's server is on.
+	CurrentBranch(ctx context.Context) (backup.Branch, error)
+	// MarkWAL commits a transaction on the primary and switches to a new WAL segment. Once that commit is archived, every
+	// earlier time can be restored. It returns the position and the time of the commit.
+	MarkWAL(ctx context.Context) (wal.Position, time.Time, error)
+	// ScanWAL calls yield for the commits and restore points in the archived WAL of branch between from and to, in order,
+	// until it returns false. It omits a record that ends after to. A missing or damaged segment is an error.
+	ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN, yield func(WALRecord) bool) error
+	// FindDrop returns the latest drop of a table or a database. It searches the WAL from the end of r.Backup to r.ArchiveEnd,
+	// and ignores r.Target. name is that of a table as in SQL, with or without a schema, in the given database or else in
+	// postgres. The drop of that database counts as a drop of the table. If database is empty or equals name, the drop of the
+	// database with exactly that name counts too. It returns ErrNotFound if that WAL has no such drop. It needs as much space as
+	// a copy. progress may be nil.
+	FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, name string, progress func(string)) (Drop, error)
+
+	// FreeSpace returns how many bytes a copy may occupy.
+	FreeSpace(ctx context.Context) (int64, error)
+	// CreateCopy restores a backup, and returns when the copy has reached the target and its databases accept connections.
+	// After an error, nothing is left. id consists of letters, digits and hyphens. progress may be nil.
+	CreateCopy(ctx context.Context, id string, purpose CopyPurpose, repo backup.Repository, r backup.Recovery, progress func(string)) (Copy, error)
+	// Copies returns the copies that exist, including those that an earlier process has completed.
+	Copies(ctx context.Context) ([]Copy, error)
+	// RemoveCopy stops a copy and removes its files. It does nothing if the copy does not exist.
+	RemoveCopy(ctx context.Context, id string) error
+
+	// VerifyCopy checks all databases of a copy of PurposeTest with amcheck, and then runs the query, if there is one, in a
+	// read-only transaction, as a role that can only read. It ends the copy's recovery to install amcheck there. It returns the
+	// corruption that it found, or why the query failed. An error means that the result is unknown.
+	VerifyCopy(ctx context.Context, id string, q backup.Query) (findings []string, err error)
+	// DumpTables writes a script for `pgregent restore --load`. It has the given tables of a copy with their descendants, or the
+	// whole database if no table is given. The names are as in SQL.
+	DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) error
+}
+
+// Drop is the result of [Copier.FindDrop].
+type Drop struct {
+	Target backup.Target // the last point at which the table or the database exists
+	// At is the time of the commit. For DROP DATABASE, it may be an earlier time while the command ran.
+	At time.Time
+	// IsDatabase is set if the name was that of a database.
+	IsDatabase bool
+}
+
+// WALRecord is a commit or a restore point in the WAL.
+type WALRecord struct {
+	LSN  wal.LSN // where the record begins
+	Time time.Time
+	XID  uint32 // zero for a restore point
+	Name string // the name of a restore point
+}
+
+// Copy is a restored copy that has reached its target.
+type Copy struct {
+	ID        string          `json:"id"`
+	Purpose   CopyPurpose     `json:"purpose"`
+	Recovery  backup.Recovery `json:"recovery"`
+	CreatedAt time.Time       `json:"created_at"`
+	// Position is the end of the last replayed record, and LastCommitAt the time of the last replayed commit.
+	Position     wal.Position `json:"position"`
+	LastCommitAt time.Time    `json:"last_commit_at,omitzero"`
+	// ConnString is a libpq connection string without a user or a password. It is empty while the copy is not running.
+	ConnString string `json:"conn_string,omitempty"`
+	// RecoveryTime is how long the restore and the replay took.
+	RecoveryTime time.Duration `json:"recovery_time_ns"`
+}

@@ -1,0 +1,61 @@
+// Package feature defines the features of a controller that only pgregent's own controllers provide: major upgrades,
+// restored copies, prewarming, and the probes and samples that health checks use. They change with the agent, so they are not
+// part of the public API.
+//
+// They travel in the opaque fields postgres.Capabilities.Features and postgres.Status.Features. A controller stores a
+// [Capabilities] and a [Status] there, and [Of] and [StatusOf] read them.
+package feature
+
+import "github.com/pgregent/pgregent/postgres"
+
+// Capabilities continues postgres.Capabilities. A nil field means that the feature is not supported.
+type Capabilities struct {
+	// Access checks the rules for client authentication. Without it, a change of the protected pg_hba is checked only for its
+	// syntax, and the members' listeners forward only the clients of their exempt networks to this server.
+	Access AccessChecker
+	// ProbeSessions tests new sessions. Without it, the node does not notice a server that keeps its sessions but starts no
+	// new ones, and no leader hands over to it for that reason.
+	ProbeSessions SessionProber
+	// Probe tests commits, logins and replication connections for a check.
+	Probe Prober
+	// Profile lets a standby notice that its settings, libraries or locales differ from the leader's in ways that would
+	// affect clients after a promotion.
+	Profile Profiler
+	// Inspect adds facts from PostgreSQL to GET /diagnostics.
+	Inspect Inspector
+	// Verify serves `pgregent check --deep`.
+	Verify Verifier
+	// Prewarm is used by the setting prewarm, which has no effect without it. A new primary then starts with the shared
+	// buffers that it had as a standby.
+	Prewarm Prewarmer
+	// Upgrade is needed for major upgrades.
+	Upgrade Upgrader
+	// Copies is needed to take backups and to restore them.
+	Copies Copier
+	// Replace is needed to take part in a restore in place.
+	Replace Replacer
+	// LostCluster is needed to restore a cluster of which only the repository is left.
+	LostCluster LostClusterRestorer
+}
+
+// Of returns the features among a controller's capabilities.
+func Of(c postgres.Capabilities) Capabilities {
+	features, _ := c.Features.(Capabilities)
+	return features
+}
+
+// Status continues postgres.Status. Its fields are valid whatever the state of the data directory is.
+type Status struct {
+	// Upgrade is the state of a major upgrade.
+	Upgrade UpgradeState
+	// Replacement is the state of a restore in place.
+	Replacement Replacement
+	// Indicators is the latest sample, or nil if there is none. It remains while the server does not respond.
+	Indicators *Indicators
+}
+
+// StatusOf returns the state of the features in an observation.
+func StatusOf(s postgres.Status) Status {
+	status, _ := s.Features.(Status)
+	return status
+}
