@@ -2,7 +2,7 @@
 // stream.
 //
 // A member logs a problem when it is raised and when it clears. In between, `pgregent list` and GET /patroni show it.
-// docs/errors.md explains every code.
+// docs/reference/problems.md explains every code.
 package problem
 
 import "slices"

@@ -54,7 +54,7 @@ type DeepCheck struct {
 }
 
 // Check examines the DCS and every member, and forecasts whether a failover would work. The members run probes, such as
-// a commit on the primary. docs/tasks/check.md lists the findings.
+// a commit on the primary. docs/reference/problems.md lists the findings.
 //
 // An unreachable DCS or member is a finding, not an error. If nothing responds, the verdict is [health.SeverityUnknown].
 // The error wraps [ErrInvalid] for invalid options, and [ErrUnavailable] if ctx was canceled. Without direct access to the

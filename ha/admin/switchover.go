@@ -25,7 +25,7 @@ type SwitchoverOptions struct {
 	Leader string
 	// At, if not zero, schedules the switchover. It must be in the future.
 	At time.Time
-	// AllowDegraded accepts a candidate that would serve worse than the leader; see problem.Code.Degrades.
+	// AllowDegraded accepts a candidate that would serve worse than the leader; see problemcode.Degrades.
 	AllowDegraded bool
 	// Confirmed, if not nil, is the status that the operator was shown. The switchover is rejected if another request has
 	// been stored since, or another member has become the leader. Only a [Client] checks it.

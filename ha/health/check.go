@@ -10,15 +10,6 @@ import (
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
-)
-
-// The codes of the findings that programs commonly treat specially. Package problem has those that members detect.
-const (
-	CodeCheckFailed        problem.Code = "check_failed"           // the check itself could not be run
-	CodeFailoverImpossible problem.Code = "failover_impossible"    // no member would take over from the leader
-	CodeNewBinaries        problem.Code = "new_binaries_installed" // a minor upgrade takes effect at the member's next restart
-	CodePlannedOperation   problem.Code = "planned_operation"      // a switchover or restart explains the cluster's state
 )
 
 // CheckResult is the outcome of a check. Its JSON form is the output of `pgregent check --format json`.
@@ -150,7 +141,7 @@ func (r CheckResult) Summary() string {
 	switch {
 	case r.Cluster == "" && len(r.Findings) > 0:
 		return r.Findings[0].Cause
-	case len(titles) == 0 && slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Code == CodePlannedOperation }):
+	case len(titles) == 0 && slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Code == problemcode.PlannedOperation }):
 		return "cluster " + r.Cluster + " is in a planned operation"
 	case len(titles) == 0:
 		return "cluster " + r.Cluster + " is healthy"
@@ -188,7 +179,7 @@ func (r CheckResult) describeFailover() string {
 		return "unknown"
 	case !f.Possible:
 		for _, finding := range r.Findings { // do not repeat a long explanation
-			if finding.Code == CodeFailoverImpossible || finding.Code == problemcode.NoLeader {
+			if finding.Code == problemcode.FailoverImpossible || finding.Code == problemcode.NoLeader {
 				return fmt.Sprintf("not possible; see %s below", finding.Code)
 			}
 		}

@@ -2,5 +2,5 @@
 // `pgregent whatif`. Package admin computes them from any process.
 //
 // Programs may rely on codes, severities, numbers and JSON names. Sentences are for people, and their wording may change.
-// docs/tasks/check.md describes the codes of findings.
+// docs/reference/problems.md describes the codes of findings.
 package health

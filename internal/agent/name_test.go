@@ -70,7 +70,7 @@ func testTwoOfOneName(t *testing.T, leader, replica string) {
 		second.fake.SetPaths(postgres.Paths{DataDir: "/elsewhere"})
 		second.peers = b
 		other.start("b")
-		const code = problemcode.DuplicateMember
+		code := problemcode.DuplicateMember
 		b.until("both nodes report the problem", 20*time.Second, func() bool { return b.nodes["b"].reports(code) && second.reports(code) })
 		require.False(t, b.nodes["a"].reports(code))
 		require.Equal(t, 1, strings.Count(b.nodes[leader].logged.String(), "acquired leader lease"), "the duplicate must not disturb the lease")

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // Judge evaluates the health of an observed cluster. It may block until ctx is done.
@@ -117,7 +118,7 @@ func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapsh
 	// lease renewal.
 	verdict, err := sched.CallUserCode(call, m.host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
 	if err != nil {
-		verdict = api.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: "check_failed",
+		verdict = api.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: problemcode.CheckFailed,
 			Severity: health.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
 	}
 

@@ -50,7 +50,7 @@ func TestRollback(t *testing.T) {
 	rig.Eventually(t, wait, "the rolled-back member runs read-only and reports why", func() bool {
 		member, _ := r.State().Member(primary.Name)
 		return member.State == cluster.StateRunning && primary.Reason() == policy.ReasonRolledBack &&
-			primary.HasProblem(problemcode.WALRolledBack, "failover --candidate "+primary.Name)
+			primary.HasProblem(problemcode.RolledBack, "failover --candidate "+primary.Name)
 	})
 	require.False(t, primary.IsPrimary())
 	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see

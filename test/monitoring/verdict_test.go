@@ -6,7 +6,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"regexp"
-	"slices"
 	"testing"
 	"time"
 
@@ -59,18 +58,16 @@ func TestEveryFindingFiresAnAlert(t *testing.T) {
 	}
 }
 
-// documentedCodes returns the codes that begin a table row in the documentation of findings and problems.
-func documentedCodes(t *testing.T) (codes []problem.Code) {
-	for _, page := range []string{"../../docs/tasks/check.md", "../../docs/errors.md"} {
-		text, err := os.ReadFile(page)
-		require.NoError(t, err)
-		for _, match := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` ").FindAllSubmatch(text, -1) {
-			codes = append(codes, problem.Code(match[1]))
-		}
+// documentedCodes returns the codes in the catalog of problems and findings.
+func documentedCodes(t *testing.T) []problem.Code {
+	text, err := os.ReadFile("../../docs/reference/problems.md")
+	require.NoError(t, err)
+	codes := []problem.Code{problem.Unclassified}
+	for _, match := range regexp.MustCompile("(?m)^\\| `([a-z_]+)` ").FindAllSubmatch(text, -1) {
+		codes = append(codes, problem.Code(match[1]))
 	}
-	require.Subset(t, codes, []problem.Code{"failover_impossible", problemcode.DiskFull})
-	slices.Sort(codes)
-	return slices.Compact(codes)
+	require.Subset(t, codes, []problem.Code{problemcode.FailoverImpossible, problemcode.DiskFull})
+	return codes
 }
 
 // TestVerdictIsContinuous checks that the members of an idle cluster evaluate it at most once a minute, and that they

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -102,7 +103,7 @@ func (k *checkCommand) run(ctx context.Context, args []string) (health.CheckResu
 
 // unknownCheckResult returns the result of a check that could not be run, for example because of an invalid option.
 func unknownCheckResult(err error) health.CheckResult {
-	finding := health.Finding{Code: health.CodeCheckFailed, Severity: health.SeverityUnknown,
+	finding := health.Finding{Code: problemcode.CheckFailed, Severity: health.SeverityUnknown,
 		Cause:  strings.Join(strings.Fields(err.Error()), " "),
 		Remedy: "correct the command line or the configuration file; see `pgregent check --help`"}
 	return health.CheckResult{Verdict: finding.Severity, At: time.Now(), Members: []string{}, Findings: []health.Finding{finding}}

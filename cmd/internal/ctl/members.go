@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func fileExists(path string) bool {
@@ -103,7 +103,7 @@ func (a *app) listCommand() *cobra.Command {
 					return err
 				}
 				s.printMemberWarnings(o)
-				a.printHealthFindings(o, health.CodeNewBinaries)
+				a.printHealthFindings(o, problemcode.NewBinaries)
 				if verbose {
 					a.printFencingAndGuarantees(o)
 				} else if o.Survival != "" {

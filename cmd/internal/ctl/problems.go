@@ -74,7 +74,7 @@ func (s *session) printProblems(member string, problems []problem.Problem) {
 	}
 }
 
-// causeAndCode returns the cause of a problem, followed by the code under which docs/errors.md lists it.
+// causeAndCode returns the cause of a problem, followed by the code under which docs/reference/problems.md lists it.
 func causeAndCode(p problem.Problem) string {
 	if p.Code == problem.Unclassified {
 		return p.Cause

@@ -1,5 +1,5 @@
-// Command docgen generates the settings, metrics and reasons pages and the OpenAPI description in docs/reference from the
-// code. Its tests fail if the files are out of date. Run it from the root of the repository.
+// Command docgen generates the settings, metrics, reasons and problems pages and the OpenAPI description in docs/reference
+// from the code. Its tests fail if the files are out of date. Run it from the root of the repository.
 package main
 
 import (
@@ -29,7 +29,10 @@ func writePages(dir string) error {
 	if err != nil {
 		return err
 	}
-	all := renderPages()
+	all, err := renderPages(".")
+	if err != nil {
+		return err
+	}
 	all["openapi.json"] = openAPI
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(all[name]),
@@ -41,6 +44,8 @@ func writePages(dir string) error {
 }
 
 // renderPages returns the contents of the pages, keyed by file name.
-func renderPages() map[string]string {
-	return map[string]string{"settings.md": settingsPage(), "metrics.md": metricsPage(), "reasons.md": reasonCodesPage()}
+func renderPages(root string) (map[string]string, error) {
+	problems, err := problemsPage(root)
+	return map[string]string{"settings.md": settingsPage(), "metrics.md": metricsPage(), "reasons.md": reasonCodesPage(),
+		"problems.md": problems}, err
 }

@@ -12,7 +12,9 @@ import (
 
 // TestReference checks that the committed pages match the generated ones.
 func TestReference(t *testing.T) {
-	for name, want := range renderPages() {
+	pages, err := renderPages("../../..")
+	require.NoError(t, err)
+	for name, want := range pages {
 		got, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", name))
 		require.NoError(t, err)
 		have := slices.Collect(strings.Lines(string(got)))

@@ -163,7 +163,7 @@ func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markPrimaryOnRolledBackData(timeline)
 		} else {
-			r.problems.SetFromCauseAndRemedy(problemcode.WALRolledBack, policy.DescribeDataRollback(v))
+			r.problems.SetFromCauseAndRemedy(problemcode.RolledBack, policy.DescribeDataRollback(v))
 			r.problems.Clear(problemcode.AheadOfPrimary)
 		}
 	case d.Finding == policy.FindingAheadOfPrimary:
@@ -172,12 +172,12 @@ func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 		}
 		r.lineage.markAheadOfPrimary(timeline)
 		r.problems.SetFromCauseAndRemedy(problemcode.AheadOfPrimary, d.Detail)
-		r.problems.Clear(problemcode.WALRolledBack)
+		r.problems.Clear(problemcode.RolledBack)
 	case skippedWALCheck(d.Reason):
 	default:
 		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
-			r.problems.Clear(problemcode.WALRolledBack, problemcode.AheadOfPrimary)
+			r.problems.Clear(problemcode.RolledBack, problemcode.AheadOfPrimary)
 		}
 	}
 	if r.lineage.AheadOfPrimaryTimeline == 0 {

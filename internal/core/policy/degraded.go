@@ -1,6 +1,6 @@
 package policy
 
-// A degraded member can be promoted, but would serve clients worse than a sound one; see problem.Code.Degrades.
+// A degraded member can be promoted, but would serve clients worse than a sound one; see problemcode.Degrades.
 //
 // Safety: in an election, degradation only breaks a tie between members with the same WAL. It makes no member eligible
 // or ineligible, so it can neither lose a commit nor leave the cluster without a candidate.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -37,7 +38,7 @@ func (e *evaluation) checkBackups() *health.Backups {
 		return nil
 	}
 	if s.TakenOver {
-		e.addFinding(Critical, codeRepositoryTakenOver, "",
+		e.addFinding(problemcode.RepositoryTakenOver, "",
 			"another cluster, which was restored from the repository, has taken it over, so this one has stopped archiving; "+
 				"nothing is backed up, and WAL accumulates in pg_wal",
 			"if the other cluster has replaced this one, stop this one; otherwise run `pgregent backup enable` with another "+
@@ -47,12 +48,12 @@ func (e *evaluation) checkBackups() *health.Backups {
 	s.Policy = s.Policy.WithDefaults()
 	isKnown := e.checkRepositoryAccess(s)
 	for _, name := range slices.Sorted(maps.Keys(s.MemberErrors)) {
-		e.addFinding(Warning, codeRepositoryUnreachable, printable(name),
+		e.addFinding(problemcode.RepositoryUnreachable, printable(name),
 			"the member cannot restore from the backup repository, and may not archive after a failover: "+printable(s.MemberErrors[name]),
 			"give it the same mount, access and pgBackRest as the leader; `pgregent backup enable --dry-run` tests all members")
 	}
 	if s.ReadOnly {
-		e.addFinding(Warning, codeRepositoryReadOnly, "",
+		e.addFinding(problemcode.RepositoryReadOnly, "",
 			"the cluster was restored from its repository and does not write to it yet, so nothing since the restore is backed up",
 			"make sure that the original cluster is gone for good, then run `pgregent backup enable --original-is-gone`")
 	} else {
@@ -78,11 +79,11 @@ func (e *evaluation) reportBackupsDisabled() {
 	switch {
 	case leader.Diagnostics.Backups == nil, !leader.runsAsPrimary():
 	case leader.agentStatus().Archived == 0, isModeChanging:
-		e.addFinding(Warning, codeNoBackups, "",
+		e.addFinding(problemcode.NoBackups, "",
 			"backups are not enabled and no WAL is archived; replicas do not protect against a mistaken DELETE or DROP",
-			"run `pgregent backup enable REPOSITORY`"+e.orAcknowledge(codeNoBackups))
+			"run `pgregent backup enable REPOSITORY`"+e.orAcknowledge(problemcode.NoBackups))
 	default:
-		e.addFinding(OK, codeBackupsUnmanaged, "",
+		e.addFinding(problemcode.BackupsUnmanaged, "",
 			"the cluster has its own setup for archiving, so pgregent neither takes its backups nor tests that they can be restored",
 			"test restores regularly, or leave both to pgregent with `pgregent backup enable REPOSITORY`")
 	}
@@ -104,27 +105,27 @@ func (e *evaluation) checkRepositoryAccess(s backup.Status) (isKnown bool) {
 	detail := printable(s.RepositoryError)
 	switch {
 	case s.Fault == backup.FaultEmptied:
-		e.addFinding(Critical, codeRepositoryEmptied, "", "the backup repository is empty, so nothing can be restored or archived",
+		e.addFinding(problemcode.RepositoryEmptied, "", "the backup repository is empty, so nothing can be restored or archived",
 			"if its file system is not mounted, mount it; otherwise run `pgregent backup enable` to create it again and take a backup")
 		return false
 	case s.Fault == backup.FaultDamaged:
-		e.addFinding(Critical, codeRepositoryDamaged, "", "the backup repository is damaged, so nothing can be restored: "+detail,
+		e.addFinding(problemcode.RepositoryDamaged, "", "the backup repository is damaged, so nothing can be restored: "+detail,
 			"put the damaged files back from a copy of the repository"+orMoveRemedy)
 		return false
 	case s.Fault == backup.FaultFull:
-		e.addFinding(Warning, codeRepositoryFull, "", "the backup repository is full, so nothing new is backed up", freeSpaceRemedy)
+		e.addFinding(problemcode.RepositoryFull, "", "the backup repository is full, so nothing new is backed up", freeSpaceRemedy)
 	case s.Fault == backup.FaultNotWritable:
-		e.addFinding(Warning, codeRepositoryNotWritable, "", "the backup repository can only be read, so nothing new is backed up: "+detail,
+		e.addFinding(problemcode.RepositoryNotWritable, "", "the backup repository can only be read, so nothing new is backed up: "+detail,
 			"correct its permissions or mount options"+orMoveRemedy+" or other credentials")
 	case s.RepositoryError != "":
-		e.addFinding(Warning, codeRepositoryUnreachable, "", "the leader cannot read the backup repository: "+detail,
+		e.addFinding(problemcode.RepositoryUnreachable, "", "the leader cannot read the backup repository: "+detail,
 			"repair the repository or the network"+orMoveRemedy+" or other credentials; until then, WAL may accumulate in pg_wal")
 		return !s.ObservedAt.IsZero()
 	case s.ObservedAt.IsZero():
-		e.addFinding(Unknown, codeBackupsUnknown, "", "the leader has not read the backup repository yet",
+		e.addFinding(problemcode.BackupsUnknown, "", "the leader has not read the backup repository yet",
 			"run `pgregent check` again; if this remains, read the leader's log")
 	case !isCurrent(s, e.At):
-		e.addFinding(Unknown, codeBackupsUnknown, "",
+		e.addFinding(problemcode.BackupsUnknown, "",
 			"the state of the backups is not current: it dates from "+formatUTC(s.ObservedAt),
 			"check that the leader runs pgregent with a backup tool, that the clocks agree, and read the leader's log")
 	}
@@ -144,7 +145,7 @@ func (e *evaluation) checkRepositorySpace(s backup.Status) {
 	isLow := free < size/100*e.options.MinFreePercent && free < e.options.MinFreeBytes
 	lacksRoom := s.Space.Free < fullBackup && !isRunning(s, backup.JobBackup)
 	if size > 0 && s.Fault != backup.FaultFull && (isLow || lacksRoom) {
-		e.addFinding(Warning, codeRepositorySpaceLow, "", fmt.Sprintf("the backup repository has %s free of %s, and a full backup takes %s",
+		e.addFinding(problemcode.RepositorySpaceLow, "", fmt.Sprintf("the backup repository has %s free of %s, and a full backup takes %s",
 			humanize.Bytes(free), humanize.Bytes(size), humanize.Bytes(uint64(max(fullBackup, 0)))), freeSpaceRemedy)
 	}
 }
@@ -152,7 +153,7 @@ func (e *evaluation) checkRepositorySpace(s backup.Status) {
 func (e *evaluation) checkArchivingIsOn() {
 	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
 	if agent := leader.Status.Pgregent; agent != nil && leader.runsAsPrimary() && agent.Archived == 0 {
-		e.addFinding(Warning, codeArchivingOff, leader.Name,
+		e.addFinding(problemcode.ArchivingOff, leader.Name,
 			"backups are enabled, but archive_mode is off, so new commits cannot be restored",
 			"if the member's own file sets archive_mode, remove that and reload; then "+e.restartRemedy())
 	}
@@ -162,12 +163,12 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 	const remedy = "correct the cause, which the leader's log shows, then run `pgregent backup run`"
 	failure := s.LastFailure
 	if failure != nil && failure.Kind == backup.JobExpiry {
-		e.addFinding(Warning, codeExpiryFailed, "", describeJobFailure(failure)+"; the repository grows until it succeeds",
+		e.addFinding(problemcode.ExpiryFailed, "", describeJobFailure(failure)+"; the repository grows until it succeeds",
 			"correct the cause; the expiry is repeated automatically")
 	}
 	hasFailed := failure != nil && failure.Kind == backup.JobBackup
 	if hasFailed {
-		e.addFinding(Warning, codeBackupFailed, "", describeJobFailure(failure), remedy)
+		e.addFinding(problemcode.BackupFailed, "", describeJobFailure(failure), remedy)
 	}
 	latest, exists := s.LatestUsable()
 	severity := Critical
@@ -176,7 +177,7 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 	}
 	switch {
 	case !exists && isRunning(s, backup.JobBackup):
-		e.addFinding(severity, codeNoUsableBackup, "",
+		e.addFindingAs(severity, problemcode.NoUsableBackup, "",
 			"the cluster cannot be restored until the backup that began "+describeAge(s.Running.StartedAt, e.At)+" is complete",
 			"wait; `pgregent backup list` shows the running backup")
 	case !exists:
@@ -187,9 +188,9 @@ func (e *evaluation) checkLatestBackup(s backup.Status) {
 		if slices.ContainsFunc(s.Backups, func(b backup.Entry) bool { return b.LastResort }) {
 			cause += "; a restore would use a backup whose data may be corrupt"
 		}
-		e.addFinding(severity, codeNoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
+		e.addFindingAs(severity, problemcode.NoUsableBackup, "", cause+e.describeActivity(s), "run `pgregent backup run`")
 	case !hasFailed && e.isOverdue(s, latest.StoppedAt, s.Policy.Interval):
-		e.addFinding(Warning, codeBackupOverdue, "", fmt.Sprintf("the latest usable backup ended %s, but one is due every %s%s",
+		e.addFinding(problemcode.BackupOverdue, "", fmt.Sprintf("the latest usable backup ended %s, but one is due every %s%s",
 			describeAge(latest.StoppedAt, e.At), humanize.Duration(s.Policy.Interval), e.describeActivity(s)), remedy)
 	}
 }
@@ -209,7 +210,7 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 	_, hasBackup := s.LatestUsable()
 	test, failure := s.LastTest, s.LastFailure
 	if test != nil && len(test.Failures) > 0 {
-		e.addFinding(Warning, codeRestoreTestFailed, "",
+		e.addFinding(problemcode.RestoreTestFailed, "",
 			fmt.Sprintf("the restore test of backup %s failed %s: %s", printable(test.Label), describeAge(test.EndedAt, e.At),
 				printableList(test.Failures)),
 			"do not rely on this backup; run `pgregent check --deep` to rule out damage in the cluster itself, "+
@@ -218,19 +219,19 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 	}
 	switch {
 	case failure != nil && failure.Kind == backup.JobTest:
-		e.addFinding(Warning, codeRestoreUntested, "", describeJobFailure(failure), "correct the cause, then "+remedy)
+		e.addFinding(problemcode.RestoreUntested, "", describeJobFailure(failure), "correct the cause, then "+remedy)
 	case !hasBackup: // checkLatestBackup has reported it.
 	case test == nil && isRunning(s, backup.JobTest):
-		e.addFinding(Warning, codeRestoreUntested, "", "no backup has passed a restore test yet"+e.describeActivity(s),
+		e.addFinding(problemcode.RestoreUntested, "", "no backup has passed a restore test yet"+e.describeActivity(s),
 			"wait for its result")
 	case test == nil:
-		e.addFinding(Warning, codeRestoreUntested, "", "no backup has passed a restore test yet", remedy)
+		e.addFinding(problemcode.RestoreUntested, "", "no backup has passed a restore test yet", remedy)
 	case s.Untested:
-		e.addFinding(Warning, codeRestoreUntested, "",
+		e.addFinding(problemcode.RestoreUntested, "",
 			"no backup from which the present can be restored has passed a restore test"+e.describeActivity(s),
 			"wait for the leader to take and test one; `pgregent backup list` shows the running job")
 	case e.isOverdue(s, test.EndedAt, s.Policy.TestInterval):
-		e.addFinding(Warning, codeRestoreUntested, "", fmt.Sprintf("the last restore test ran %s, but one is due every %s%s",
+		e.addFinding(problemcode.RestoreUntested, "", fmt.Sprintf("the last restore test ran %s, but one is due every %s%s",
 			describeAge(test.EndedAt, e.At), humanize.Duration(s.Policy.TestInterval), e.describeActivity(s)), remedy)
 	}
 }
@@ -251,10 +252,10 @@ func (e *evaluation) checkDefects(s backup.Status) {
 		}
 	}
 	if len(current) > 0 {
-		e.addFinding(Warning, codeRepositoryDefect, "", "the repository has a defect: "+printableList(current), remedy)
+		e.addFinding(problemcode.RepositoryDefect, "", "the repository has a defect: "+printableList(current), remedy)
 	}
 	if len(superseded) > 0 {
-		e.addFinding(OK, codeRepositoryDefect, "",
+		e.addFindingAs(OK, problemcode.RepositoryDefect, "",
 			"the repository has a defect on which the latest backup does not depend: "+printableList(superseded),
 			"`pgregent backup list` shows which earlier times can still be restored")
 	}
@@ -269,7 +270,7 @@ func (e *evaluation) checkRetention(s backup.Status) {
 	}
 	oldest, promised := ranges[0], e.At.Add(-s.Policy.Retention)
 	if oldest.From.After(promised) && initializedAt(oldest.SystemID, e.At).Before(promised) {
-		e.addFinding(OK, codeRetentionNotReached, "",
+		e.addFinding(problemcode.RetentionNotReached, "",
 			fmt.Sprintf("the cluster is restorable for only %s of the retention of %s",
 				humanize.Duration(max(e.At.Sub(oldest.From), 0)), humanize.Duration(s.Policy.Retention)),
 			"keep any other backups until "+formatUTC(oldest.From.Add(s.Policy.Retention)))
@@ -287,7 +288,7 @@ func (e *evaluation) checkPostponedExpiry(s backup.Status) {
 	if e.At.Sub(p.Since) > maxExpiryPostponement {
 		severity = Warning
 	}
-	e.addFinding(severity, codeExpiryPostponed, "",
+	e.addFindingAs(severity, problemcode.ExpiryPostponed, "",
 		fmt.Sprintf("the expiry of old backups was due %s, and the repository grows while it waits: %s", describeAge(p.Since, e.At),
 			printable(p.Reason)),
 		"let the restore finish or cancel it; if a member cannot be asked, repair the access to its REST API")

@@ -111,6 +111,6 @@ func (e *evaluation) checkComparisonFailure(m Member) {
 	if m.comparisonFailedUnexpectedly(leader) && !isPlanned {
 		severity = Unknown
 	}
-	e.addFinding(severity, codeNotCompared, m.Name, "whether the members differ is unknown: "+m.Comparison.Error,
+	e.addFindingAs(severity, problemcode.NotCompared, m.Name, "whether the members differ is unknown: "+m.Comparison.Error,
 		"correct what the error names, and run `pgregent check --timeout 30s`")
 }

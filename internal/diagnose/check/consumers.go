@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // checkSlotConsumers reports the logical slots of a primary that do not advance although there is WAL to read.
@@ -28,15 +29,15 @@ func (e *evaluation) checkSlotConsumer(m Member, slot rest.SlotUsage) {
 	switch {
 	// The agent needs an HA cycle to remove a stopped standby from the parameter.
 	case blockers != "" && delay > 2*e.clusterState.Config.LoopWait:
-		e.addFinding(Warning, codeConsumerStalled, m.Name,
+		e.addFinding(problemcode.ConsumerStalled, m.Name,
 			cause+": PostgreSQL waits for a missing, inactive or invalidated slot in synchronized_standby_slots: "+blockers,
 			"start the standby that uses that slot, or remove synchronized_standby_slots from your parameters, so that pgregent maintains it")
 	case delay <= e.options.MaxConsumerDelay:
 	case slot.Active:
-		e.addFinding(Warning, codeConsumerStalled, m.Name, cause+": its consumer is connected but confirms nothing",
+		e.addFinding(problemcode.ConsumerStalled, m.Name, cause+": its consumer is connected but confirms nothing",
 			"read the consumer's log, and restart it if it hangs; if it confirms only rarely, turn on its heartbeats "+
 				"or raise --max-consumer-delay")
 	default:
-		e.addFinding(Warning, codeConsumerStalled, m.Name, cause+": no consumer is connected", e.inactiveSlotRemedy(slot.Name))
+		e.addFinding(problemcode.ConsumerStalled, m.Name, cause+": no consumer is connected", e.inactiveSlotRemedy(slot.Name))
 	}
 }

@@ -36,7 +36,7 @@ func (e *evaluation) checkProtectedGenerations() {
 		agent := m.agentStatus()
 		isKnown := m.Err == nil && agent.Reason != api.ReasonStarting
 		if isKnown && agent.ProtectedGeneration < newest && !e.hasProblem(m, problemcode.ProtectedSettingsUnreadable) {
-			e.addFinding(Warning, codeProtectedSettingsLag, m.Name,
+			e.addFinding(problemcode.ProtectedSettingsLag, m.Name,
 				fmt.Sprintf("it has generation %d of the protected settings, but another member has %d", agent.ProtectedGeneration, newest),
 				"if this lasts, check that it runs pgregent and reaches the DCS and the other members")
 		}
@@ -46,15 +46,15 @@ func (e *evaluation) checkProtectedGenerations() {
 func (e *evaluation) compareMembers(m, reference Member) {
 	differs := func(code problem.Code, what, here, there, remedy string) {
 		if here != "" && there != "" && here != there {
-			e.addFinding(Warning, code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there,
+			e.addFinding(code, m.Name, fmt.Sprintf("%s is %s here and %s on %s", what, here, there,
 				reference.Name), remedy)
 		}
 	}
-	differs(codePostgresVersionDiffers, "the PostgreSQL version", m.PostgresVersion(), reference.PostgresVersion(),
+	differs(problemcode.PostgresVersionDiffers, "the PostgreSQL version", m.PostgresVersion(), reference.PostgresVersion(),
 		"install the same version on all members and restart PostgreSQL, replicas first")
-	differs(codeAgentVersionDiffers, "the agent", m.AgentVersion(), reference.AgentVersion(),
+	differs(problemcode.AgentVersionDiffers, "the agent", m.AgentVersion(), reference.AgentVersion(),
 		"finish the upgrade, so that all members run the same version")
-	differs(codeChecksumsDiffer, "data_checksums", m.dataChecksumsSetting(), reference.dataChecksumsSetting(),
+	differs(problemcode.ChecksumsDiffer, "data_checksums", m.dataChecksumsSetting(), reference.dataChecksumsSetting(),
 		"stop the member that has them off and run pg_checksums --enable on it, or reinitialize the replica")
 
 	here, there := m.Diagnostics.Inspection, reference.Diagnostics.Inspection
@@ -62,12 +62,12 @@ func (e *evaluation) compareMembers(m, reference Member) {
 		return
 	}
 	for _, provider := range slices.Sorted(maps.Keys(there.Collations)) {
-		differs(codeCollationDiffers, "the "+provider+" collation version", here.Collations[provider], there.Collations[provider],
+		differs(problemcode.CollationDiffers, "the "+provider+" collation version", here.Collations[provider], there.Collations[provider],
 			"install the same library version on all members; otherwise indexes on text can return wrong results and "+
 				"need REINDEX after a failover")
 	}
 	if differences := compareExtensions(here, there); len(differences) > 0 {
-		e.addFinding(Warning, codeExtensionsDiffer, m.Name,
+		e.addFinding(problemcode.ExtensionsDiffer, m.Name,
 			fmt.Sprintf("the available extensions differ from those on %s: %s", reference.Name, abbreviateList(differences)),
 			"install the same extension packages on all members; a database cannot use an extension whose files are missing")
 	}

@@ -93,7 +93,13 @@ func Evaluate(facts Facts, options Options) Result {
 	return result
 }
 
-func (e *evaluation) addFinding(severity Severity, code problem.Code, member, cause, remedy string) {
+// addFinding adds a finding with the severity of its code.
+func (e *evaluation) addFinding(code problem.Code, member, cause, remedy string) {
+	e.addFindingAs(severityOf(code), code, member, cause, remedy)
+}
+
+// addFindingAs adds a finding whose severity depends on the circumstances. The row of its code must describe them.
+func (e *evaluation) addFindingAs(severity Severity, code problem.Code, member, cause, remedy string) {
 	e.findings = append(e.findings,
 		Finding{Code: code, Severity: severity, Member: member, Cause: oneLine(cause), Remedy: oneLine(remedy)})
 }
@@ -122,20 +128,20 @@ func (e *evaluation) checkDCS() {
 	case e.ThroughMembers && e.DCSErr != nil:
 		e.reportNoMemberCanReadDCS(remedy)
 	case e.isDCSOutage():
-		e.addFinding(Critical, problemcode.DCSUnreachable, "",
+		e.addFindingAs(Critical, problemcode.DCSUnreachable, "",
 			fmt.Sprintf("neither this host nor the members can read the DCS: %v", e.DCSErr), remedy)
 	case e.Copy != nil:
-		e.addFinding(Warning, problemcode.DCSUnreachable, "",
+		e.addFinding(problemcode.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, so the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
 	case e.DCSErr != nil:
-		e.addFinding(Unknown, problemcode.DCSUnreachable, "",
+		e.addFindingAs(Unknown, problemcode.DCSUnreachable, "",
 			fmt.Sprintf("this host cannot read the DCS, and no member provided a copy: %v", e.DCSErr),
 			remedy+"; or pass the configuration file of a running member with -c")
 	case len(e.Snapshot.Items) == 0:
-		e.addFinding(Unknown, codeClusterNotFound, "", fmt.Sprintf("the DCS has no keys for cluster %q", e.Cluster),
+		e.addFinding(problemcode.ClusterNotFound, "", fmt.Sprintf("the DCS has no keys for cluster %q", e.Cluster),
 			"check scope and namespace in the configuration, or start the members")
 	case e.DCSLatency > e.clusterState.Config.RetryTimeout/2 && e.clusterState.Config.RetryTimeout > 0:
-		e.addFinding(Warning, codeDCSSlow, "",
+		e.addFinding(problemcode.DCSSlow, "",
 			fmt.Sprintf("reading the DCS took %v, more than half of retry_timeout (%v), so lease renewals may time out",
 				e.DCSLatency.Round(time.Millisecond), e.clusterState.Config.RetryTimeout),
 			"check the disks, load and network of the DCS servers")
@@ -147,11 +153,11 @@ func (e *evaluation) checkDCS() {
 func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 	switch {
 	case e.isDCSOutage():
-		e.addFinding(Critical, problemcode.DCSUnreachable, "", e.DCSErr.Error(), remedy)
+		e.addFindingAs(Critical, problemcode.DCSUnreachable, "", e.DCSErr.Error(), remedy)
 	case e.Copy != nil:
-		e.addFinding(Warning, problemcode.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
+		e.addFinding(problemcode.DCSUnreachable, "", fmt.Sprintf("the check used the copy on %s: %v", e.Copy.By, e.DCSErr), remedy)
 	default:
-		e.addFinding(Unknown, codeCheckFailed, "", fmt.Sprintf("no member provided the state of the cluster: %v", e.DCSErr),
+		e.addFinding(problemcode.CheckFailed, "", fmt.Sprintf("no member provided the state of the cluster: %v", e.DCSErr),
 			"check the members' URLs, their agents and the network")
 	}
 }
@@ -160,7 +166,7 @@ func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 func (e *evaluation) checkMissingMembers() {
 	for _, slot := range e.clusterState.Status.RetainSlots {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
-			e.addFinding(Warning, codeMemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
+			e.addFinding(problemcode.MemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
 				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove NAME`")
 		}
 	}
@@ -175,10 +181,10 @@ func (e *evaluation) checkDCSVoters() {
 			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
 				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"
 		}
-		e.addFinding(Warning, codeDCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
+		e.addFinding(problemcode.DCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
 	}
 	if e.dcsToleratesNoVoterLoss() {
-		e.addFinding(Warning, codeDCSTooFewVoters, "",
+		e.addFinding(problemcode.DCSTooFewVoters, "",
 			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
 			"add a member or a witness with `pgregent join`, until three machines vote")
 	}
@@ -192,7 +198,7 @@ func (e *evaluation) dcsToleratesNoVoterLoss() bool {
 
 func (e *evaluation) checkPause() {
 	if e.clusterState.Config.Pause {
-		e.addFinding(Warning, codeClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
+		e.addFinding(problemcode.ClusterPaused, "", "the cluster is paused (maintenance mode): automatic failover and fencing are off",
 			"run `pgregent resume` when the maintenance is over")
 	}
 }
@@ -214,11 +220,11 @@ func (e *evaluation) checkSyncStandbys() {
 	switch {
 	case e.hasProblem(leader, problemcode.NoSyncStandby, problemcode.CommitsBlocked): // These name the excluded members too.
 	case len(excluded) > 0:
-		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name,
+		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name,
 			cause+"; the tag nosync excludes "+abbreviateList(excluded),
 			"remove the tag from a replica's configuration file and reload it, or add a replica")
 	default:
-		e.addFinding(Warning, codeTooFewSyncStandbys, leader.Name, cause,
+		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause,
 			"repair or add replicas, or lower synchronous_node_count")
 	}
 }
@@ -232,7 +238,7 @@ func (e *evaluation) checkUpgradeCutover() bool {
 		return false
 	}
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NotStreaming })
-	e.addFinding(Critical, codeUpgradeCutover, leader.Name,
+	e.addFinding(problemcode.UpgradeCutover, leader.Name,
 		fmt.Sprintf("the upgrade to PostgreSQL %d is in its cutover, so writes wait and the replicas do not stream",
 			e.clusterState.Upgrade.To),
 		"wait; `pgregent list` shows the predicted outage, and `pgregent upgrade --cancel` returns to the old version")
@@ -267,27 +273,27 @@ func (e *evaluation) checkAvailability() *Failover {
 		failover = &Failover{Obstacle: "the cluster is paused"}
 	case e.clusterState.Config.ManualFailover:
 		failover = &Failover{Obstacle: "failover is manual"}
-		e.addFinding(Warning, codeFailoverManual, "", "automatic failover is off because failover is manual",
-			"set failover to automatic"+e.orAcknowledge(codeFailoverManual))
+		e.addFinding(problemcode.FailoverManual, "", "automatic failover is off because failover is manual",
+			"set failover to automatic"+e.orAcknowledge(problemcode.FailoverManual))
 	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
 	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
-		e.addFinding(Warning, codeFailoverImpossible, "", failover.Obstacle, "add a replica")
+		e.addFindingAs(Warning, problemcode.FailoverImpossible, "", failover.Obstacle, "add a replica")
 	case !failover.Possible && e.dcsToleratesNoVoterLoss(): // checkDCSVoters has reported it.
 	case !failover.Possible:
 		remedy := addReplica
 		if len(e.findings) > 0 {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
-		e.addFinding(Critical, codeFailoverImpossible, "",
+		e.addFinding(problemcode.FailoverImpossible, "",
 			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy))
 	case failover.Obstacle != "":
 		remedy := "add a replica that can be a synchronous standby"
 		if mode := e.clusterState.Config.SynchronousCrossSite; mode.WithFallbackToOtherSites() != mode {
 			remedy += ", or set synchronous_cross_site to " + string(mode.WithFallbackToOtherSites())
 		}
-		e.addFinding(Warning, codeFailoverBlocksWrites, "",
+		e.addFinding(problemcode.FailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", predicted.Leader, leader, predicted.Why),
 			cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
 	}
@@ -300,7 +306,7 @@ func (e *evaluation) checkAvailability() *Failover {
 // checkDynamicConfig notes the settings that do not have the effect that they suggest. Many of them are harmless remains of Patroni.
 func (e *evaluation) checkDynamicConfig() {
 	for _, warning := range e.clusterState.Config.Warnings {
-		e.addFinding(OK, codeSettingQuestionable, "", warning, "correct or remove the setting with `pgregent edit-config`")
+		e.addFinding(problemcode.SettingQuestionable, "", warning, "correct or remove the setting with `pgregent edit-config`")
 	}
 }
 
@@ -312,7 +318,7 @@ func (e *evaluation) reportReplayDelayedStandby(name string) {
 	if !m.ReplayPaused {
 		cause = fmt.Sprintf("its recovery_min_apply_delay is %v", m.ApplyDelay)
 	}
-	e.addFinding(Warning, codeStandbyCannotFollow, name,
+	e.addFinding(problemcode.StandbyCannotFollow, name,
 		cause+", and a standby follows a new leader only after it has replayed its WAL; until then, the new leader would "+
 			"lack a synchronous standby",
 		forecast.ResumeReplayRemedy(m)+", or add a replica, or give it the tag nosync if commits are not to rely on it")
@@ -368,14 +374,14 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
-		e.addFinding(Critical, problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
+		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
 				f.DescribeOutage(), f.DescribeLeader()))
 		return
 	}
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NoLeader })
-	e.addFinding(Critical, problemcode.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
+	e.addFinding(problemcode.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
 		forecastRemedyOr(f, "start the members that are down; `pgregent explain` shows what each one needs"))
 }
 
@@ -386,7 +392,7 @@ func (e *evaluation) checkLeaderCanCommit() {
 		return
 	}
 	if !leader.agentStatus().Writable && !leader.runsAsPrimary() {
-		e.addFinding(Critical, codeLeaderNotWritable, leader.Name,
+		e.addFinding(problemcode.LeaderNotWritable, leader.Name,
 			"the leader does not accept writes: "+leader.describeState(),
 			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
 		return
@@ -395,7 +401,7 @@ func (e *evaluation) checkLeaderCanCommit() {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		e.addFinding(Critical, problemcode.CommitsBlocked, leader.Name, forecast.Why,
+		e.addFinding(problemcode.CommitsBlocked, leader.Name, forecast.Why,
 			forecastRemedyOr(forecast, "start a synchronous standby"))
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // checkUnknownCA reports a member whose certificate is from an unknown CA although this host accepts those of other
@@ -15,7 +17,7 @@ func (e *evaluation) checkUnknownCA(m Member) bool {
 	if !errors.As(m.Err, new(x509.UnknownAuthorityError)) || !slices.ContainsFunc(e.Members, isTrusted) {
 		return false
 	}
-	e.addFinding(Critical, codeMemberForeign, m.Name,
+	e.addFinding(problemcode.MemberForeign, m.Name,
 		fmt.Sprintf("the server at its address has another CA than the other members, so it may belong to another cluster: %v", m.Err),
 		fmt.Sprintf("if pgregent init ran again on that machine, stop its agent, move its files away, run `pgregent member "+
 			"remove %s` here, and join the machine again; otherwise correct its certificate or ctl.cacert", m.Name))

@@ -23,14 +23,14 @@ func (e *evaluation) checkIndicators(m Member) {
 		return
 	}
 	if in.Error != "" && m.Diagnostics.InspectionError == "" {
-		e.addFinding(Warning, codeDiagnosticsUnavailable, m.Name,
+		e.addFindingAs(Warning, problemcode.DiagnosticsUnavailable, m.Name,
 			"its transaction ID age, connections and collations have not been sampled for several minutes: "+in.Error,
 			"run `pgregent check`, and look for a transaction that locks a system catalog")
 	}
 	e.checkConnections(m, in)
 	e.checkCollations(m, in.StaleCollations)
 	if !in.ChecksumFailedAt.IsZero() && !e.hasProblem(m, problemcode.DataDamaged) {
-		e.addFinding(Warning, codeChecksumFailed, m.Name,
+		e.addFinding(problemcode.ChecksumFailed, m.Name,
 			"the data may be damaged: PostgreSQL read a page with a wrong checksum at "+in.ChecksumFailedAt.UTC().Format(time.RFC3339),
 			"run `pgregent check --deep`, which finds the damage")
 	}
@@ -42,16 +42,16 @@ func (e *evaluation) checkIndicators(m Member) {
 	e.checkSubscriptions(m, in.Subscriptions)
 	e.checkOutputPlugins(m, in.RefusedPlugins)
 	if name := in.AutovacuumDisabledBy; name != "" {
-		e.addFinding(Warning, codeAutovacuumOff, m.Name,
+		e.addFinding(problemcode.AutovacuumOff, m.Name,
 			"autovacuum does not run because "+name+" is off, so tables grow until the disk is full",
-			"set "+name+" to on"+e.orAcknowledge(codeAutovacuumOff))
+			"set "+name+" to on"+e.orAcknowledge(problemcode.AutovacuumOff))
 	}
 }
 
 func (e *evaluation) checkConnections(m Member, in *feature.Indicators) {
 	isHigh := in.Connections > 0 && float64(in.Connections) >= maxConnectionsUsed*float64(in.ConnectionLimit)
 	if isHigh && !m.refusesAllLogins() {
-		e.addFinding(Warning, codeConnectionsHigh, m.Name,
+		e.addFinding(problemcode.ConnectionsHigh, m.Name,
 			fmt.Sprintf("%d of the %d connections that max_connections leaves for ordinary users are in use", in.Connections, in.ConnectionLimit),
 			"terminate idle sessions, make the applications' pools smaller, or raise max_connections")
 	}
@@ -79,7 +79,7 @@ func (e *evaluation) checkCollations(m Member, stale []feature.StaleCollation) {
 	if len(stale) > 1 {
 		remedy += ", and do the same for the others"
 	}
-	e.addFinding(Warning, codeCollationStale, m.Name, "indexes on text can return wrong results and admit duplicates, because the "+
+	e.addFinding(problemcode.CollationStale, m.Name, "indexes on text can return wrong results and admit duplicates, because the "+
 		"library version has changed for "+abbreviateList(names), remedy)
 }
 
@@ -91,7 +91,7 @@ func (e *evaluation) checkSequences(m Member, sequences []feature.SequenceUsage)
 		}
 	}
 	if len(names) > 0 {
-		e.addFinding(Warning, codeSequenceNearEnd, m.Name, "inserts will fail at the end of sequence "+abbreviateList(names),
+		e.addFinding(problemcode.SequenceNearEnd, m.Name, "inserts will fail at the end of sequence "+abbreviateList(names),
 			"change the sequence and the columns that hold its values to bigint, or raise its MAXVALUE")
 	}
 }
@@ -107,6 +107,6 @@ func (e *evaluation) checkRecentCrash(m Member) {
 	if crash.Cause != "" {
 		cause += ": " + crash.Cause
 	}
-	e.addFinding(OK, codePostgresCrashed, m.Name, cause, "find the cause in PostgreSQL's log; after signal 9, look for the OOM killer "+
+	e.addFinding(problemcode.PostgresCrashed, m.Name, cause, "find the cause in PostgreSQL's log; after signal 9, look for the OOM killer "+
 		"in the kernel log, and lower work_mem or max_connections")
 }

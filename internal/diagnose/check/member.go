@@ -63,7 +63,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 		return
 	}
 	if errors.Is(m.Err, rest.ErrNoStatus) {
-		e.addFinding(Unknown, codeMemberAccessDenied, m.Name,
+		e.addFinding(problemcode.MemberAccessDenied, m.Name,
 			fmt.Sprintf("its REST API does not return a status: %v", m.Err),
 			"check ctl.authentication, ctl.cacert and ctl.certfile here, and the restapi section and certificate of the member")
 		return
@@ -72,7 +72,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 	if m.Name == e.clusterState.Leader.Name {
 		severity = Critical
 	}
-	e.addFinding(severity, codeMemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
+	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
 	e.checkReportedProblems(m)
 }
@@ -83,11 +83,11 @@ func (e *evaluation) checkAgent(m Member) {
 	switch {
 	case e.isDCSOutage():
 	case agent.DCSReadError != "":
-		e.addFinding(Warning, codeDCSReadFailed, m.Name,
+		e.addFinding(problemcode.DCSReadFailed, m.Name,
 			"the member cannot read the DCS, so it can neither renew nor acquire the lease: "+agent.DCSReadError,
 			"check the network between the member and the DCS, and the DCS section of its configuration")
 	case !registered && len(e.Snapshot.Items) > 0:
-		e.addFinding(Warning, codeMemberMissing, m.Name, "the agent is running but has no key in the DCS: "+m.describeState(),
+		e.addFinding(problemcode.MemberMissing, m.Name, "the agent is running but has no key in the DCS: "+m.describeState(),
 			"read its log, and check that it uses the same DCS, namespace and scope as the other members")
 	}
 }
@@ -103,22 +103,22 @@ func (e *evaluation) checkReplication(m Member) {
 	switch {
 	case isLeader && !e.clusterState.Config.StandbyCluster: // see checkLeaderCanCommit
 	case isLeader && !running:
-		e.addFinding(Critical, codePostgresUnavailable, m.Name, "the standby leader is not available: "+m.describeState(),
+		e.addFindingAs(Critical, problemcode.PostgresUnavailable, m.Name, "the standby leader is not available: "+m.describeState(),
 			"read the logs of the agent and of PostgreSQL")
 	case explained:
 	case !running && e.clusterState.Config.Pause:
-		e.addFinding(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
+		e.addFinding(problemcode.PostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"run `pgregent resume`; the agent does not start PostgreSQL while the cluster is paused")
 	case !running:
-		e.addFinding(Warning, codePostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
+		e.addFinding(problemcode.PostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"wait if it is starting or being cloned; otherwise read the logs of the agent and of PostgreSQL")
 	case e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming:
-		e.addFinding(Warning, problemcode.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
+		e.addFinding(problemcode.NotStreaming, m.Name, "the replica is not streaming WAL: "+m.describeState(),
 			"wait if the leader has just failed or changed; otherwise look for the WAL receiver's error in its PostgreSQL log")
 	case m.hasLastingRecoveryConflict():
 		cause, remedy := m.withReplayBlockers(
 			fmt.Sprintf("WAL replay has not advanced for %.0f s, so queries return stale data", m.Diagnostics.ReplayStallSeconds), "")
-		e.addFinding(Warning, problemcode.ReplayBlocked, m.Name, cause, remedy)
+		e.addFinding(problemcode.ReplayBlocked, m.Name, cause, remedy)
 	default:
 		e.checkLag(m)
 	}
@@ -142,14 +142,14 @@ func (e *evaluation) checkLag(m Member) {
 		switch lag, streams := upstream.standbyLag(m); {
 		case !streams:
 		case lag.FlushBytes > e.options.MaxLag:
-			e.addFinding(Warning, codeReplicaLagging, m.Name,
+			e.addFinding(problemcode.ReplicaLagging, m.Name,
 				fmt.Sprintf("the replica has not received %s of WAL from %s", humanize.Bytes(lag.FlushBytes), upstream.Name),
 				"check the network to "+upstream.Name+" and the replica's disk throughput")
 		case lag.ReplayBytes > e.options.MaxLag && !m.Status.Tags.NoFailover(): // a delayed replica lags on purpose
 			cause, remedy := m.withReplayBlockers(
 				fmt.Sprintf("the replica has not replayed %s of WAL, which would delay its promotion", humanize.Bytes(lag.ReplayBytes)),
 				"look for paused replay, queries that block replay, recovery_min_apply_delay, or an overloaded disk")
-			e.addFinding(Warning, codeReplicaLagging, m.Name, cause, remedy)
+			e.addFinding(problemcode.ReplicaLagging, m.Name, cause, remedy)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func (e *evaluation) checkPendingRestart(m Member) {
 	key, _ := e.clusterState.Member(m.Name)
 	remedy := e.restartRemedy()
 	if key.NewBinaries.Pending() {
-		e.addFinding(Warning, codeNewBinaries, m.Name, key.NewBinaries.String()+
+		e.addFinding(problemcode.NewBinaries, m.Name, key.NewBinaries.String()+
 			"; a restart is urgent, because new sessions may fail to load PL/pgSQL and extensions", remedy)
 	}
 	if !key.PendingRestart {
@@ -200,7 +200,7 @@ func (e *evaluation) checkPendingRestart(m Member) {
 			cause, remedy = cause+"; "+altered, share+"; then "+remedy
 		}
 	}
-	e.addFinding(Warning, codeRestartPending, m.Name, cause, remedy+", or revert the change")
+	e.addFinding(problemcode.RestartPending, m.Name, cause, remedy+", or revert the change")
 }
 
 // restartRemedy says how to apply pending changes. A rolling restart is refused while a member is down or does not stream,
@@ -233,7 +233,7 @@ func (e *evaluation) restartRemedy() string {
 
 func (e *evaluation) checkRollingRestart() {
 	if r := e.clusterState.RollingRestart; r.State == cluster.OperationFailed {
-		e.addFinding(Warning, codeRollingRestartFailed, "", "the last rolling restart failed: "+r.Failure(),
+		e.addFinding(problemcode.RollingRestartFailed, "", "the last rolling restart failed: "+r.Failure(),
 			"correct the cause and repeat it, or dismiss it with `pgregent flush "+e.Cluster+" rolling-restart`")
 	}
 }

@@ -67,11 +67,11 @@ func (e *evaluation) suppressPlannedOperationFindings() {
 		}
 		before := len(e.findings)
 		e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool {
-			isUnrelated := f.Code == codeFailoverImpossible && hasOtherObstacle
+			isUnrelated := f.Code == problemcode.FailoverImpossible && hasOtherObstacle
 			return m.isCausedByPlannedOperation(f) && !isUnrelated
 		})
 		if !op.Settling || len(e.findings) < before {
-			e.addFinding(OK, codePlannedOperation, m.Name,
+			e.addFinding(problemcode.PlannedOperation, m.Name,
 				"a planned "+op.Kind+" is in progress and within its time, so what it interrupts was not checked",
 				"run `pgregent check` again when it has finished")
 		}
@@ -82,8 +82,8 @@ func (e *evaluation) suppressPlannedOperationFindings() {
 // operation. An operation stops only PostgreSQL, so it does not explain a missing agent or DCS vote, a broken link, or
 // a tag that prevents promotion.
 func (e *evaluation) hasUnplannedFailoverObstacle() bool {
-	losses := []problem.Code{codeMemberUnreachable, codeMemberMissing, codeDCSVoterUnreachable, codePostgresUnavailable,
-		problemcode.NotStreaming, codeReplicaLagging, problemcode.DiskFull, problemcode.DiskFailed}
+	losses := []problem.Code{problemcode.MemberUnreachable, problemcode.MemberMissing, problemcode.DCSVoterUnreachable, problemcode.PostgresUnavailable,
+		problemcode.NotStreaming, problemcode.ReplicaLagging, problemcode.DiskFull, problemcode.DiskFailed}
 	for _, f := range e.findings {
 		explains := func(m Member) bool { return m.agentStatus().Planned.Kind != "" && m.isCausedByPlannedOperation(f) }
 		if slices.Contains(losses, f.Code) && !slices.ContainsFunc(e.Members, explains) {
@@ -107,16 +107,16 @@ func (e *evaluation) canBecomeCandidate(m Member) bool {
 // isCausedByPlannedOperation reports whether the member's planned operation is expected to cause the finding.
 func (m Member) isCausedByPlannedOperation(f Finding) bool {
 	switch f.Code {
-	case problemcode.NoLeader, codeLeaderNotWritable, codeUpgradeCutover, codePostgresVersionDiffers:
+	case problemcode.NoLeader, problemcode.LeaderNotWritable, problemcode.UpgradeCutover, problemcode.PostgresVersionDiffers:
 		return m.plannedOperationInterrupts(f.Member)
-	case codeDiagnosticsUnavailable: // Only the warning is about PostgreSQL.
+	case problemcode.DiagnosticsUnavailable: // Only the warning is about PostgreSQL.
 		return f.Severity == Warning && m.plannedOperationInterrupts(f.Member)
-	case codePostgresUnavailable:
+	case problemcode.PostgresUnavailable:
 		return f.Member == m.Name && m.plannedOperationInterrupts(m.Name)
-	case problemcode.NotStreaming, codeReplicaLagging, problemcode.CommitsBlocked, codeRouteBroken:
+	case problemcode.NotStreaming, problemcode.ReplicaLagging, problemcode.CommitsBlocked, problemcode.RouteBroken:
 		return f.Member == m.Name || m.agentStatus().Planned.OfLeader
-	case codeFailoverImpossible, codeFailoverBlocksWrites, codeTooFewSyncStandbys, problemcode.NoSyncStandby,
-		codeStandbyCannotFollow, codeSiteLossLosesCommits, codeSiteLossStopsWrites:
+	case problemcode.FailoverImpossible, problemcode.FailoverBlocksWrites, problemcode.TooFewSyncStandbys, problemcode.NoSyncStandby,
+		problemcode.StandbyCannotFollow, problemcode.SiteLossLosesCommits, problemcode.SiteLossStopsWrites:
 		return true
 	}
 	return false

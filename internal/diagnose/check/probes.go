@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -58,9 +59,9 @@ func (e *evaluation) checkProbesRan(m Member) {
 	switch {
 	case m.ProbesErr == nil:
 	case errors.Is(m.ProbesErr, errors.ErrUnsupported):
-		e.addFinding(OK, codeNotTested, m.Name, cause+"it runs Patroni", "upgrade the member")
+		e.addFindingAs(OK, problemcode.NotTested, m.Name, cause+"it runs Patroni", "upgrade the member")
 	case m.DiagnosticsErr == nil:
-		e.addFinding(Unknown, codeNotTested, m.Name, cause+m.ProbesErr.Error(), "run `pgregent check --timeout 30s`")
+		e.addFinding(problemcode.NotTested, m.Name, cause+m.ProbesErr.Error(), "run `pgregent check --timeout 30s`")
 	}
 }
 
@@ -107,19 +108,19 @@ func (m Member) hasFailedProbe(kinds ...feature.ProbeKind) bool {
 func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 	slices.Sort(g.targets)
 	targets := abbreviateList(g.targets)
-	severity := Critical
 	var code problem.Code
+	var severity Severity // if it is not that of the code
 	var attempt string
 	verb := " failed: "
 	switch g.Kind {
 	case feature.ProbeCommit:
-		code = codeCommitFailed
+		code = problemcode.CommitFailed
 		attempt = "a commit"
 	case feature.ProbeWritable:
-		code = codeDatabaseReadOnly
+		code = problemcode.DatabaseReadOnly
 		attempt = "a write in database " + targets
 	case feature.ProbeLogin:
-		code = codeDatabaseUnavailable
+		code = problemcode.DatabaseUnavailable
 		attempt = "a new session"
 		if targets != "" {
 			attempt += " in database " + targets
@@ -128,104 +129,90 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 			severity = Warning
 		}
 	case feature.ProbeLocks:
-		severity = Warning
-		code = codeLockHeld
+		code = problemcode.LockHeld
 		attempt = "access to the tables in database " + targets
 		verb = " is blocked: "
 	case feature.ProbeLogged:
-		severity = Warning
-		code = codeUnloggedTables
+		code = problemcode.UnloggedTables
 		attempt = "the replication of database " + targets
 		verb = " is incomplete: "
 		if g.Outcome == feature.ProbeFailed {
 			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
 		}
 	case feature.ProbeConfigFiles:
-		severity = Warning
-		code = codeConfigFileInvalid
+		code = problemcode.ConfigFileInvalid
 		attempt = "a reload or restart of PostgreSQL"
 		verb = " would fail: "
 	case feature.ProbeStart:
-		severity = Warning
-		code = codeRestartWouldFail
+		code = problemcode.RestartWouldFail
 		attempt = "a dry run of the next start of PostgreSQL"
 	case feature.ProbeSocket:
 		severity = Warning
-		code = codeDatabaseUnavailable
+		code = problemcode.DatabaseUnavailable
 		attempt = "a connection through the Unix socket"
 		verb = " would fail: "
 	case feature.ProbeLanguage:
 		severity = Warning
-		code = codeDatabaseUnavailable
+		code = problemcode.DatabaseUnavailable
 		attempt = "PL/pgSQL, without which a failover waits for the lease to expire,"
 	case feature.ProbeLockFile:
-		severity = Warning
-		code = codeRestartWouldFail
+		code = problemcode.RestartWouldFail
 		attempt = "a reload or promotion"
 		verb = " would fail: "
 	case feature.ProbeWAL:
-		severity = Warning
-		code = codeRestartWouldFail
+		code = problemcode.RestartWouldFail
 		attempt = "a promotion or crash recovery"
 		verb = " would fail: "
 	case feature.ProbeProcesses:
-		severity = Warning
-		code = codeProcessSuspended
+		code = problemcode.ProcessSuspended
 		attempt = "a part of PostgreSQL"
 		verb = " is not running: "
 	case api.ProbeGuard:
-		severity = Warning
-		code = codeProcessSuspended
+		code = problemcode.ProcessSuspended
 		attempt = "a request to the guard, which starts and promotes PostgreSQL,"
 	case feature.ProbePermissions:
-		severity = Warning
-		code = codePathUnwritable
+		code = problemcode.PathUnwritable
 		attempt = "access to PostgreSQL's files"
 		verb = " would fail: "
 	case api.ProbeState:
-		code = codeStateNotWritable
+		code = problemcode.StateNotWritable
 		attempt = "a write to the state directory"
 	case feature.ProbeReplication:
-		severity = Warning
-		code = codeReplicationFailed
+		code = problemcode.ReplicationFailed
 		attempt = "a replication connection to " + targets
 		e.dropDuplicatePasswordFindings(g)
 	case feature.ProbeRewind:
-		severity = Warning
-		code = codeRewindImpossible
+		code = problemcode.RewindImpossible
 		attempt = "pg_rewind from " + targets
 		verb = " would fail: "
 	case api.ProbeAPI:
-		severity = Warning
-		code = codeLinkBroken
+		code = problemcode.LinkBroken
 		attempt = "a request to the REST API of " + targets
 	case api.ProbeDCSPeer:
-		severity = Warning
-		code = codeLinkBroken
+		code = problemcode.LinkBroken
 		attempt = "a connection to the embedded DCS on " + targets
 	case api.ProbeRoute:
-		code = codeRouteBroken
+		code = problemcode.RouteBroken
 		attempt = "the route to the primary through " + targets
 	default: // The member runs a later version.
-		severity = Unknown
-		code = codeNotTested
+		code = problemcode.NotTested
 		attempt = fmt.Sprintf("the probe %q", g.Kind)
 	}
 	cause := attempt + verb + g.Error
 	if g.Outcome != feature.ProbeFailed {
 		severity = Unknown
-		code = codeNotTested
+		code = problemcode.NotTested
 		cause = attempt + " was not tested: " + g.Error
 	}
 	if g.Outcome == feature.ProbeSkipped {
 		severity = OK
 	}
-	if i := slices.IndexFunc(e.findings, reportsBlockedCommits); i >= 0 && code == codeCommitFailed {
+	if i := slices.IndexFunc(e.findings, reportsBlockedCommits); i >= 0 && code == problemcode.CommitFailed {
 		e.findings[i].Cause += "; " + oneLine(cause) // That finding has the more specific remedy.
 		return
 	}
 	for _, member := range g.members {
-		e.addFinding(severity, code, member, cause, g.Remedy)
+		e.addFindingAs(cmp.Or(severity, severityOf(code)), code, member, cause, g.Remedy)
 	}
 }
 
@@ -258,10 +245,10 @@ func (e *evaluation) checkAnyWALArchived() {
 	case inspection == nil, leader.Probes.Member == "", leader.Status.InRecovery:
 	case inspection.Archiver == nil && leader.Diagnostics.Backups != nil: // checkBackups has reported it.
 	case inspection.Archiver == nil:
-		e.addFinding(OK, codeNotArchived, leader.Name, "archive_mode is off, so no WAL is archived for point-in-time recovery",
+		e.addFinding(problemcode.NotArchived, leader.Name, "archive_mode is off, so no WAL is archived for point-in-time recovery",
 			"set up backups and a WAL archive; replicas do not protect against a mistaken DELETE or DROP")
 	case inspection.Archiver.Archived == 0 && e.backupStatus().Repository == "":
-		e.addFinding(OK, codeNotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
+		e.addFinding(problemcode.NotArchived, leader.Name, "this server has archived no WAL yet, so whether archiving works is unknown",
 			"set archive_command if it is empty, then run `SELECT pg_switch_wal()` on the primary")
 	}
 }

@@ -29,7 +29,7 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		if turnsClientsAway && m.Name == e.clusterState.Leader.Name {
 			severity = Critical
 		}
-		e.addFinding(severity, p.Code, m.Name, p.Cause, remedy)
+		e.addFindingAs(severity, p.Code, m.Name, p.Cause, remedy)
 	}
 }
 
@@ -51,20 +51,4 @@ func (e *evaluation) problemsOf(m Member) []problem.Problem {
 // symptom whose cause the member has named.
 func (e *evaluation) hasProblem(m Member, codes ...problem.Code) bool {
 	return slices.ContainsFunc(e.problemsOf(m), func(p problem.Problem) bool { return slices.Contains(codes, p.Code) })
-}
-
-// severityOf ranks a member's problem. Most are warnings, because the check judges their effect on writes and on
-// failover separately.
-func severityOf(code problem.Code) Severity {
-	switch code {
-	case problemcode.NoLeader, problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.DCSWriteFailed,
-		problemcode.DiskFull, problemcode.DiskFailed, problemcode.WALRolledBack, problemcode.AheadOfPrimary, problemcode.RemotePrimaryWritable,
-		problemcode.DuplicateMember, problemcode.SyncStandbyNamesUnmet, problemcode.DefaultReadOnly, problemcode.CertificateExpired,
-		problemcode.RelationFilesMissing, problemcode.DataDamaged, problemcode.DirectoryUnwritable, problemcode.UnmanagedPrimary,
-		problemcode.ScopeChanged, problemcode.SlotAheadOfWAL:
-		return Critical
-	case problemcode.RestartDropped, problemcode.ReinitDropped: // the outcome of a past request
-		return OK
-	}
-	return Warning
 }

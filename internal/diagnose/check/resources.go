@@ -20,17 +20,17 @@ import (
 func (e *evaluation) checkDiagnostics(m Member) {
 	switch {
 	case errors.Is(m.DiagnosticsErr, rest.ErrNoDiagnostics):
-		e.addFinding(OK, codeDiagnosticsUnavailable, m.Name,
+		e.addFindingAs(OK, problemcode.DiagnosticsUnavailable, m.Name,
 			"the member runs Patroni, so its slots, archiving, disks and certificates were not checked",
 			"upgrade the member")
 		return
 	case m.DiagnosticsErr != nil:
-		e.addFinding(Unknown, codeDiagnosticsUnavailable, m.Name,
+		e.addFinding(problemcode.DiagnosticsUnavailable, m.Name,
 			fmt.Sprintf("its slots, archiving, disks and certificates were not checked: %v", m.DiagnosticsErr),
 			"give ctl.authentication a user with the role read; after a timeout, raise --timeout")
 		return
 	case m.Diagnostics.InspectionError != "":
-		e.addFinding(Warning, codeDiagnosticsUnavailable, m.Name,
+		e.addFindingAs(Warning, problemcode.DiagnosticsUnavailable, m.Name,
 			"its archiving, extensions and collations were not checked: "+m.Diagnostics.InspectionError,
 			"check that PostgreSQL accepts another superuser connection and is not overloaded")
 	}
@@ -58,22 +58,22 @@ func (e *evaluation) checkSlots(m Member) {
 		switch {
 		case reportedOnLeader:
 		case slot.WALStatus == "lost":
-			e.addFinding(Warning, codeSlotInvalidated, m.Name,
+			e.addFinding(problemcode.SlotInvalidated, m.Name,
 				fmt.Sprintf("replication slot %q is invalidated, so its consumer cannot resume", slot.Name),
 				"drop the slot and initialize its consumer again; consider raising max_slot_wal_keep_size"+e.idleSlotAdvice(m, slot))
 		case slot.RetainedBytes <= e.options.MaxRetainedWAL:
 		case isCopy && !leader.Status.HasPosition:
 		case isCopy:
-			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+			e.addFinding(problemcode.SlotRetainsWAL, m.Name,
 				fmt.Sprintf("the copy of replication slot %q is behind the leader's and retains %s of WAL", slot.Name,
 					humanize.Bytes(slot.RetainedBytes)),
 				"if this persists, look for errors about the slot in the logs of the agent and of PostgreSQL")
 		case slot.Active:
-			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+			e.addFinding(problemcode.SlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q retains %s of WAL because its consumer is behind", slot.Name, humanize.Bytes(slot.RetainedBytes)),
 				"find out why the consumer is slow; max_slot_wal_keep_size limits what a slot retains")
 		default:
-			e.addFinding(Warning, codeSlotRetainsWAL, m.Name,
+			e.addFinding(problemcode.SlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, humanize.Bytes(slot.RetainedBytes)),
 				e.inactiveSlotRemedy(slot.Name))
 		}
@@ -115,17 +115,17 @@ func (e *evaluation) checkArchiver(m Member) {
 	// pg_stat_archiver does not count every failure: the archiver exits if the shell cannot find the command.
 	switch waited := e.At.Sub(archiver.PendingSince); {
 	case archiver.FailedFile != "":
-		e.addFinding(Warning, problemcode.ArchiveFailing, m.Name,
+		e.addFinding(problemcode.ArchiveFailing, m.Name,
 			fmt.Sprintf("archiving fails for %s, so WAL accumulates and backups cannot be recovered past it (files waiting: %d)%s",
 				archiver.FailedFile, archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			e.archiveRemedy("correct archive_command or its destination; the member's PostgreSQL log has the command's error"))
 	case waited > maxDelay:
-		e.addFinding(Warning, problemcode.ArchiveStalled, m.Name,
+		e.addFinding(problemcode.ArchiveStalled, m.Name,
 			fmt.Sprintf("a WAL file has been waiting to be archived for %v (files waiting: %d)%s",
 				waited.Round(time.Second), archiver.Pending, m.describeTimeUntilWALIsFull(waited)),
 			e.archiveRemedy("check whether archive_command is empty, not found, hung or too slow; see the member's PostgreSQL log"))
 	case archiver.Pending >= archiveBacklogFiles && waited > archiveBacklogAge:
-		e.addFinding(Warning, codeArchiveBehind, m.Name,
+		e.addFinding(problemcode.ArchiveBehind, m.Name,
 			fmt.Sprintf("WAL is written faster than it is archived, so the last %v cannot be restored yet (files waiting: %d)",
 				waited.Round(time.Second), archiver.Pending),
 			e.archiveRemedy("speed up archive_command or its destination, or write less"))
@@ -186,12 +186,12 @@ func (e *evaluation) checkDisks(m Member) {
 	}
 	for _, disk := range m.Diagnostics.Disks {
 		if disk.Free < disk.Size/100*e.options.MinFreePercent && disk.Free < e.options.MinFreeBytes {
-			e.addFinding(Warning, codeDiskLow, m.Name,
+			e.addFinding(problemcode.DiskLow, m.Name,
 				fmt.Sprintf("the file system of %s has %s free of %s", disk.Path, humanize.Bytes(disk.Free), humanize.Bytes(disk.Size)),
 				"free or add space; never delete files from pg_wal by hand")
 		}
 		if disk.FreeInodes < min(disk.Inodes/100*e.options.MinFreePercent, ampleFreeInodes) {
-			e.addFinding(Warning, codeDiskLow, m.Name,
+			e.addFinding(problemcode.DiskLow, m.Name,
 				fmt.Sprintf("the file system of %s has %d inodes free of %d", disk.Path, disk.FreeInodes, disk.Inodes),
 				"remove small files, such as old logs, or grow the file system; PostgreSQL exits if it cannot create a file")
 		}
@@ -206,10 +206,10 @@ func (e *evaluation) checkCertificates(m Member) {
 		switch left := expiry.Sub(e.At); {
 		case left <= 0 && setting == "ssl_cert_file" && e.hasProblem(m, problemcode.CertificateExpired):
 		case left <= 0:
-			e.addFinding(Critical, problemcode.CertificateExpired, m.Name,
+			e.addFinding(problemcode.CertificateExpired, m.Name,
 				fmt.Sprintf("the certificate in %s expired on %s", setting, date), remedy)
 		case left < e.options.MinCertificateValidity:
-			e.addFinding(Warning, codeCertificateExpiring, m.Name,
+			e.addFinding(problemcode.CertificateExpiring, m.Name,
 				fmt.Sprintf("the certificate in %s expires on %s", setting, date), remedy)
 		}
 	}
@@ -223,11 +223,11 @@ func (e *evaluation) checkAPISecurity(m Member) {
 	switch {
 	case !m.Diagnostics.Authentication && e.hasProblem(m, problemcode.InsecureConfig): // the daemon reports it itself
 	case !m.Diagnostics.Authentication:
-		e.addFinding(Warning, codeAPIUnauthenticated, m.Name,
+		e.addFinding(problemcode.APIUnauthenticated, m.Name,
 			"the REST API has no access control, so anyone who can reach it controls the cluster",
 			"set restapi.authentication on all members")
 	case u.Scheme != "https":
-		e.addFinding(OK, codeAPIUnencrypted, m.Name, "the REST API does not use TLS, so passwords cross the network in clear text",
+		e.addFinding(problemcode.APIUnencrypted, m.Name, "the REST API does not use TLS, so passwords cross the network in clear text",
 			"set restapi.certfile and restapi.keyfile on all members, unless the network is trusted")
 	}
 }

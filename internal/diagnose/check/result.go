@@ -1,8 +1,8 @@
 // Package check implements `pgregent check`, which reduces the state of a cluster to one verdict and a list of findings.
 //
 // [Collect] gathers [Facts] from the DCS and the members within a deadline. [Evaluate] is a pure function of those
-// facts. [EvaluateObservation] applies the same rules on behalf of the agent. docs/tasks/check.md describes the finding
-// codes.
+// facts. [EvaluateObservation] applies the same rules on behalf of the agent. Package problemcode defines the codes
+// and their severities.
 package check
 
 import (
@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Severity ranks a finding. The verdict is the highest severity among the findings.
@@ -22,6 +24,8 @@ const (
 	Unknown  = health.SeverityUnknown
 	Critical = health.SeverityCritical
 )
+
+func severityOf(code problem.Code) Severity { return Severity(problemcode.Severity(code)) }
 
 func severityRank(s Severity) int { return slices.Index([]Severity{OK, Warning, Unknown, Critical}, s) }
 

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // ProbeService returns why the Kubernetes Service at address accepts no connection before ctx is done. It retries, because
@@ -41,7 +43,7 @@ func hasClusterDNS(ctx context.Context) bool {
 func (e *evaluation) checkService() {
 	leader, responds := e.respondingMember(e.clusterState.Leader.Name)
 	if e.ServiceErr != nil && responds && leader.Status.HasPosition {
-		e.addFinding(Critical, codeRouteBroken, leader.Name, "the primary's Service does not lead to the primary: "+e.ServiceErr.Error(),
+		e.addFinding(problemcode.RouteBroken, leader.Name, "the primary's Service does not lead to the primary: "+e.ServiceErr.Error(),
 			"make sure that the Service exists and has no selector, that kubernetes.ports has the same port names as the Service, "+
 				"and that no NetworkPolicy blocks the port")
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestService(t *testing.T) {
@@ -25,11 +27,11 @@ func TestService(t *testing.T) {
 
 	f := healthy()
 	f.ServiceErr = probe(l.Addr().String())
-	require.NotEmpty(t, f.remedy(t, codeRouteBroken))
+	require.NotEmpty(t, f.remedy(t, problemcode.RouteBroken))
 	require.Equal(t, Critical, f.evaluate().Verdict)
 
 	fail(f.pg1, errRefused)
 	for _, finding := range f.evaluate().Findings {
-		require.NotEqual(t, codeRouteBroken, finding.Code, "the Service fails because the leader has")
+		require.NotEqual(t, problemcode.RouteBroken, finding.Code, "the Service fails because the leader has")
 	}
 }

@@ -3,6 +3,7 @@ package check
 import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // checkSites reports the sites whose loss the cluster does not survive, and returns the forecast for each site.
@@ -12,12 +13,12 @@ func (e *evaluation) checkSites() (sites []health.SiteOverview) {
 		site := forecast.SiteOverview(f, e.clusterState.Leader.Name)
 		sites = append(sites, site)
 		if !f.CommitsSurvive {
-			e.addFinding(Warning, codeSiteLossLosesCommits, "",
+			e.addFinding(problemcode.SiteLossLosesCommits, "",
 				"the latest acknowledged commits may exist only in site "+site.Name, f.CommitsAdvice)
 		}
 		reported := f.Leader == "" && !f.DCSMajorityLost && (config.Pause || config.ManualFailover)
 		if f.WritesAdvice != "" && !reported {
-			e.addFinding(Warning, codeSiteLossStopsWrites, "", "if site "+site.Name+" is lost, "+site.IfLost, f.WritesAdvice)
+			e.addFinding(problemcode.SiteLossStopsWrites, "", "if site "+site.Name+" is lost, "+site.IfLost, f.WritesAdvice)
 		}
 	}
 	return sites
@@ -25,14 +26,14 @@ func (e *evaluation) checkSites() (sites []health.SiteOverview) {
 
 func (e *evaluation) checkSiteNames() {
 	if cause := e.clusterState.SiteSpellingWarning(); cause != "" {
-		e.addFinding(Warning, codeSiteNamesSimilar, "", cause,
+		e.addFinding(problemcode.SiteNamesSimilar, "", cause,
 			"give site the same spelling in the configuration files of these members, and restart their agents")
 	}
 }
 
 func (e *evaluation) checkPreferredSite() {
 	if cause := e.clusterState.PreferredSiteWarning(); cause != "" {
-		e.addFinding(Warning, codePreferredSiteEmpty, "", cause,
+		e.addFinding(problemcode.PreferredSiteEmpty, "", cause,
 			"correct preferred_site with `pgregent edit-config`, or start the members of that site")
 	}
 }

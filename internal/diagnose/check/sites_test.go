@@ -22,5 +22,5 @@ func TestRemedyForVotesWhileSiteIsDown(t *testing.T) {
 	f.inSites("east", "west", "north")
 	f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"],"unreachable":["pg3"]}`
 	fail(f.pg3, errRefused)
-	require.Equal(t, "bring pg3 back online", f.remedy(t, codeSiteLossStopsWrites))
+	require.Equal(t, "bring pg3 back online", f.remedy(t, problemcode.SiteLossStopsWrites))
 }

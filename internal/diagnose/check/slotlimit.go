@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // checkSlotLimit warns about the slots that have used half of max_slot_wal_keep_size, while their consumers can still be
@@ -15,7 +16,7 @@ func (e *evaluation) checkSlotLimit(m Member) {
 	}
 	for _, slot := range m.Diagnostics.Slots {
 		if slot.WALStatus != "lost" && slot.RetainedBytes >= limit/2 {
-			e.addFinding(Warning, codeSlotNearLimit, m.Name,
+			e.addFinding(problemcode.SlotNearLimit, m.Name,
 				fmt.Sprintf("replication slot %q retains %s of WAL, and is invalidated for good at %s", slot.Name,
 					humanize.Bytes(slot.RetainedBytes), humanize.Bytes(limit)),
 				"let its consumer catch up, or add disk space; if you have set max_slot_wal_keep_size, raise it"+e.idleSlotAdvice(m, slot))

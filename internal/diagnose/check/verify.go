@@ -10,12 +10,6 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/problem"
-)
-
-const (
-	codeDataUnverified problem.Code = "data_unverified"
-	codeChecksumsOff   problem.Code = "checksums_off"
 )
 
 // An incomplete verification is repeated for long enough to outlast a switchover or a restart.
@@ -85,15 +79,15 @@ func (e *evaluation) checkDataVerification(m Member) {
 	repeat := fmt.Sprintf("run `pgregent check %s --deep` again", e.Cluster)
 	switch v, ok := e.Verifications[m.Name]; {
 	case !ok:
-		e.addFinding(Unknown, codeDataUnverified, m.Name, "the member was not listed when the verification began", repeat)
+		e.addFinding(problemcode.DataUnverified, m.Name, "the member was not listed when the verification began", repeat)
 	case len(v.Damage) > 0:
-		e.addFinding(Critical, problemcode.DataDamaged, m.Name, "the data is damaged: "+strings.Join(v.Damage, "; "),
+		e.addFinding(problemcode.DataDamaged, m.Name, "the data is damaged: "+strings.Join(v.Damage, "; "),
 			"resolve the member's other findings, and "+repeat)
 	case v.Incomplete != "":
-		e.addFinding(Unknown, codeDataUnverified, m.Name, "the data was not verified completely: "+v.Incomplete,
+		e.addFinding(problemcode.DataUnverified, m.Name, "the data was not verified completely: "+v.Incomplete,
 			"correct the cause, and "+repeat)
 	case !v.Checksums:
-		e.addFinding(OK, codeChecksumsOff, m.Name, "data_checksums is off, so damage within a page is not detected",
+		e.addFinding(problemcode.ChecksumsOff, m.Name, "data_checksums is off, so damage within a page is not detected",
 			"enable checksums with pg_checksums on one stopped member at a time")
 	}
 }

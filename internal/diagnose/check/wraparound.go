@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 const (
@@ -39,19 +40,19 @@ func (e *evaluation) checkWraparound(m Member, in *feature.Indicators) {
 			cause += "; VACUUM is held back by " + strings.Join(holders, ", ")
 			remedy = strings.Join(releases, "; ") + "; then " + vacuum
 		}
-		e.addFinding(severity, codeXIDWraparound, m.Name, cause, remedy)
+		e.addFindingAs(severity, problemcode.XIDWraparound, m.Name, cause, remedy)
 	}
 
 	const multiXactRemedy = "end the oldest transactions, including prepared ones; then " + vacuum
 	if severity := freezeAgeSeverity(in.MultiXactAge); severity != OK {
-		e.addFinding(severity, codeMultiXactWraparound, m.Name, describeFreezeAge("multixact ID", in.MultiXactAge), multiXactRemedy)
+		e.addFindingAs(severity, problemcode.MultiXactWraparound, m.Name, describeFreezeAge("multixact ID", in.MultiXactAge), multiXactRemedy)
 	}
 	if used := in.MultiXactMembersUsed; used >= warningMembersUsed {
 		severity := Warning
 		if used >= criticalMembersUsed {
 			severity = Critical
 		}
-		e.addFinding(severity, codeMultiXactWraparound, m.Name, fmt.Sprintf("%.0f%% of the space for multixact members is used; "+
+		e.addFindingAs(severity, problemcode.MultiXactWraparound, m.Name, fmt.Sprintf("%.0f%% of the space for multixact members is used; "+
 			"when it is full, statements that share a row lock fail", 100*used), multiXactRemedy)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"go/token"
 	"maps"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -32,34 +31,34 @@ func firstColumn(t *testing.T, tr tree, heading string) map[string]bool {
 	return spans
 }
 
-// TestProblemCodesAreDocumented checks that docs/errors.md lists exactly the codes of package problem, and that the
-// production code uses each of them.
-func TestProblemCodesAreDocumented(t *testing.T) {
+// TestProblemCodes checks that the production code uses each row of package problemcode, and no code without a row.
+func TestProblemCodes(t *testing.T) {
 	tr := load(t)
-	var production strings.Builder
+	reference := regexp.MustCompile(`\bproblemcode\.(\w+)`)
+	literalCode := regexp.MustCompile(`problem\.Code(\(| = )"|(Problem|Finding)\{[\s{]*Code:\s*"|(addFinding|[pP]roblems\.Set\w*)\("`)
+	used := map[string]bool{}
 	for file := range tr.code {
-		if !testCode.MatchString(file) {
-			production.WriteString(tr.text[file])
+		if testCode.MatchString(file) {
+			continue
+		}
+		assert.Empty(t, literalCode.FindString(tr.text[file]), "%s has a code that needs a row in package problemcode", file)
+		for _, use := range reference.FindAllStringSubmatch(tr.text[file], -1) {
+			used[use[1]] = true
 		}
 	}
-	used := map[string]bool{"Unclassified": true} // by package problem itself
-	for _, use := range regexp.MustCompile(`\bproblem\.(\w+)`).FindAllStringSubmatch(production.String(), -1) {
-		used[use[1]] = true
-	}
 
-	var declared []string
-	ast.Inspect(tr.code["problem/codes.go"], func(n ast.Node) bool {
-		if spec, ok := n.(*ast.ValueSpec); ok {
-			code := literal(spec.Values[0])
-			declared = append(declared, code)
+	defined := map[string]bool{}
+	ast.Inspect(tr.code["internal/wire/problemcode/codes.go"], func(n ast.Node) bool {
+		if row, ok := n.(*ast.ValueSpec); ok {
+			code := literal(row.Values[0].(*ast.CallExpr).Args[0])
 			assert.Regexp(t, `^[a-z]+(_[a-z]+)*$`, code)
-			assert.True(t, used[spec.Names[0].Name], "nothing raises %s", code)
+			assert.False(t, defined[code], "%s has two rows", code)
+			assert.True(t, used[row.Names[0].Name], "nothing reports %s", code)
+			defined[code] = true
 		}
 		return true
 	})
-	require.NotEmpty(t, declared)
-	assert.ElementsMatch(t, declared, slices.Collect(maps.Keys(firstColumn(t, tr, "Problem codes"))),
-		"list A is problem/codes.go, list B is docs/errors.md")
+	require.NotEmpty(t, defined)
 }
 
 // TestMessagesAreDocumented checks that docs/errors.md explains every warning and error that a node logs, and lists no
