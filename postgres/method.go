@@ -1,8 +1,6 @@
 package postgres
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"time"
 )
@@ -58,45 +56,6 @@ func (m Methods) Named(names []string) []Method {
 	out := make([]Method, 0, len(names))
 	for _, name := range names {
 		out = append(out, Method{Name: name, Section: m.Sections[name]})
-	}
-	return out
-}
-
-// NoLeaderMethods returns the methods that need no source server (no_leader).
-func NoLeaderMethods(all []Method) []Method {
-	return slices.DeleteFunc(slices.Clone(all), func(m Method) bool {
-		return m.Name == "basebackup" || !m.HasFlag("no_leader")
-	})
-}
-
-// ProgramOptions converts a program's configured options to "name" and "name=value" strings. v is either a mapping or a
-// list of "name" and {name: value} items. Options that are false or null are omitted.
-func ProgramOptions(v any) []string {
-	var out []string
-	add := func(m map[string]any) {
-		for _, k := range slices.Sorted(maps.Keys(m)) {
-			switch value := m[k].(type) {
-			case nil:
-			case bool:
-				if value {
-					out = append(out, k)
-				}
-			default:
-				out = append(out, k+"="+fmt.Sprint(value))
-			}
-		}
-	}
-	switch v := v.(type) {
-	case []any:
-		for _, it := range v {
-			if m, ok := it.(map[string]any); ok {
-				add(m)
-				continue
-			}
-			out = append(out, fmt.Sprint(it))
-		}
-	case map[string]any:
-		add(v)
 	}
 	return out
 }

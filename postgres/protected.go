@@ -73,16 +73,6 @@ func ForcedParameters() []ForcedParameterSpec {
 	}
 }
 
-// ForcedParameter looks up a forced parameter by name, ignoring case.
-func ForcedParameter(name string) (ForcedParameterSpec, bool) {
-	for _, h := range ForcedParameters() {
-		if strings.EqualFold(h.Name, name) {
-			return h, true
-		}
-	}
-	return ForcedParameterSpec{}, false
-}
-
 func oneOf(values ...string) func(string) bool {
 	return func(v string) bool { return slices.Contains(values, strings.ToLower(v)) }
 }

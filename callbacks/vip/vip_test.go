@@ -19,7 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // machine is a network namespace with one interface, eth0, on a common switch.
@@ -52,7 +52,7 @@ func newMachine(t *testing.T) machine {
 	}()
 	m := machine{<-made}
 	if !m.IsOpen() {
-		postgrestest.SkipOrFail(t, "cannot create a network namespace: CAP_SYS_ADMIN is required")
+		pgtest.SkipOrFail(t, "cannot create a network namespace: CAP_SYS_ADMIN is required")
 	}
 	t.Cleanup(func() { _ = m.Close() })
 	return m

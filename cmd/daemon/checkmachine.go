@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // localFilesCheck checks a configuration against the files and programs of this machine. It connects to nothing.
@@ -72,7 +71,7 @@ func (m *localFilesCheck) checkPrograms(ctx context.Context) {
 			names = append(names, slices.Sorted(maps.Keys(parameters))...)
 		}
 	}
-	unknown, err := local.CheckPrograms(ctx, m.config.PostgreSQL, names)
+	unknown, err := m.config.PostgreSQL.CheckPrograms(ctx, names)
 	if err != nil && m.config.PostgreSQL.BinDir == "" {
 		m.addWarning("PostgreSQL", err)
 	} else {

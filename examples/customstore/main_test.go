@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) { os.Exit(postgrestest.Main(m)) }
 // database is a PostgreSQL server for a test.
 type database struct {
 	addr, dir, bin string
-	server         *postgrestest.Server
+	server         *pgtest.Server
 }
 
 func startDatabase(t testing.TB) *database {
@@ -45,7 +46,7 @@ func startDatabase(t testing.TB) *database {
 func (d *database) start(t testing.TB) {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(d.addr)
-	d.server = postgrestest.Start(t, postgres.Command{Path: filepath.Join(d.bin, "postgres"), Env: os.Environ(),
+	d.server = pgtest.Start(t, postgres.Command{Path: filepath.Join(d.bin, "postgres"), Env: os.Environ(),
 		Dir:  d.dir,
 		Args: []string{"-D", d.dir, "-p", port, "-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories="}})
 	tick := time.NewTicker(20 * time.Millisecond)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -16,8 +17,8 @@ import (
 func TestMain(m *testing.M) {
 	program.Main(main)
 	if os.Geteuid() == 0 {
-		p := postgrestest.Privileges{Network: true, Caps: []uintptr{unix.CAP_NET_RAW}}
-		if code := postgrestest.MainPrivileged(m, p); code != 0 {
+		p := pgtest.Privileges{Network: true, Caps: []uintptr{unix.CAP_NET_RAW}}
+		if code := pgtest.MainPrivileged(m, p); code != 0 {
 			os.Exit(code)
 		}
 	}

@@ -23,8 +23,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/guardclient"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // addAddress adds a permanent address to the loopback interface.
@@ -196,6 +196,6 @@ func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 func TestAddressesWithoutPrivileges(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{Addresses: []netip.Addr{netip.MustParseAddr("10.77.0.1")}}, time.Hour)
 	require.Eventually(t, func() bool {
-		return strings.Contains(state(t, g).Problem, "CAP_NET_ADMIN") != postgrestest.IsPrivilegedRun()
+		return strings.Contains(state(t, g).Problem, "CAP_NET_ADMIN") != pgtest.IsPrivilegedRun()
 	}, 5*time.Second, 5*time.Millisecond)
 }

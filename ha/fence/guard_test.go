@@ -23,6 +23,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/guardclient"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -47,9 +48,9 @@ func TestMain(m *testing.M) {
 		agent(dir)
 	}
 	if os.Geteuid() == 0 {
-		p := postgrestest.Privileges{Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_SYS_NICE}, Network: true,
+		p := pgtest.Privileges{Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_SYS_NICE}, Network: true,
 			Cgroup: true}
-		if code := postgrestest.MainPrivileged(m, p); code != 0 {
+		if code := pgtest.MainPrivileged(m, p); code != 0 {
 			os.Exit(code)
 		}
 	}

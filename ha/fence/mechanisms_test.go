@@ -21,8 +21,8 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // signalIgnoringServer returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores
@@ -218,7 +218,7 @@ func TestWatchdog(t *testing.T) {
 // PostgreSQL runs in a dedicated cgroup and is killed by one write. It does not inherit the guard's capabilities,
 // priority or OOM score.
 func TestPrivilegedCgroup(t *testing.T) {
-	require.True(t, postgrestest.IsPrivilegedRun())
+	require.True(t, pgtest.IsPrivilegedRun())
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{Cgroup: true}, time.Hour)
 	pid, err := g.Start(ctx(t), d.start(true, 1))
@@ -259,7 +259,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 // When systemd restarts the agent's unit, it removes the unit's empty cgroups, although they are delegated and the guard
 // continues to run (observed with systemd 252).
 func TestPrivilegedCgroupRemoved(t *testing.T) {
-	require.True(t, postgrestest.IsPrivilegedRun())
+	require.True(t, pgtest.IsPrivilegedRun())
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{Cgroup: true}, time.Hour)
 	pid, err := g.Start(ctx(t), d.start(false, 0))

@@ -15,8 +15,8 @@ type Policy struct {
 	// default 7 days.
 	Interval     time.Duration `json:"interval_ns,omitempty"`
 	FullInterval time.Duration `json:"full_interval_ns,omitempty"`
-	// At is the time of day from which both intervals count, in the form of [TimeOfDayLayout]. Intervals of more than a day are
-	// then rounded down to whole days. By default, an interval counts from the last backup.
+	// At is the time of day from which both intervals count, in hours and minutes, such as 02:00. Intervals of more than a
+	// day are then rounded down to whole days. By default, an interval counts from the last backup.
 	At string `json:"at,omitempty"`
 	// Zone is the IANA time zone of At, such as Europe/Berlin. The default is UTC.
 	Zone string `json:"zone,omitempty"`
@@ -29,8 +29,9 @@ type Policy struct {
 	CloneFromRepository bool `json:"clone_from_repository,omitempty"`
 }
 
-// TimeOfDayLayout is the layout of [Policy.At] for package time.
-const TimeOfDayLayout = "15:04"
+
+// TimeOfDay parses At. Only the hour and the minute of the result are meaningful.
+func (p Policy) TimeOfDay() (time.Time, error) { return time.Parse("15:04", p.At) }
 
 // WithDefaults returns p with the defaults in place of its zero durations.
 func (p Policy) WithDefaults() Policy {
@@ -54,7 +55,7 @@ func (p Policy) Validate() (err error) {
 	check("interval", p.Interval)
 	check("interval of full backups", p.FullInterval)
 	check("interval of restore tests", p.TestInterval)
-	if _, parseErr := time.Parse(TimeOfDayLayout, p.At); parseErr != nil && (p.At != "" || p.Zone != "") {
+	if _, parseErr := p.TimeOfDay(); parseErr != nil && (p.At != "" || p.Zone != "") {
 		err = errors.Join(err, fmt.Errorf("the time of day is %q, expected hours and minutes, such as 02:00", p.At))
 	}
 	if _, zoneErr := time.LoadLocation(p.Zone); zoneErr != nil || p.Zone == "Local" { // The members' own zones may differ.

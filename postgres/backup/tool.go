@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -42,13 +43,7 @@ type Commands struct {
 	// Archive and Restore are the values of PostgreSQL's parameters archive_command and restore_command.
 	Archive, Restore string
 	// Clone restores a backup for a new replica. Without it, [Policy.CloneFromRepository] has no effect.
-	Clone Method
-}
-
-// Method is a replica creation method, with the fields of postgres.Method.
-type Method struct {
-	Name    string
-	Section map[string]any
+	Clone postgres.Method
 }
 
 // Errors of a [Repository], which errors.Is recognizes.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
@@ -69,7 +69,7 @@ func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock cat
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), fileReadDelay)
 		defer cancel()
 	}
-	children, _ := op.RunOrAbandon(ctx, func() []pgproc.Child {
+	children, _ := fsutil.RunOrAbandon(ctx, func() []pgproc.Child {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
 			return nil

@@ -9,18 +9,17 @@ import (
 
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// CheckPrograms checks that the PostgreSQL programs that cfg names exist and have a supported version. It also returns
+// CheckPrograms checks that the PostgreSQL programs that c names exist and have a supported version. It also returns
 // those of the given parameter names that this version of PostgreSQL does not recognize. It uses only BinDir and
 // BinNames, changes nothing, and may be called by any user.
-func CheckPrograms(ctx context.Context, cfg Config, parameters []string) (unknown []string, err error) {
-	runner := programs.New(logqueue.New(cfg.Log))
-	if err := runner.LocatePrograms(cfg.BinDir, cfg.BinNames); err != nil {
+func (c Config) CheckPrograms(ctx context.Context, parameters []string) (unknown []string, err error) {
+	runner := programs.New(logqueue.New(c.Log))
+	if err := runner.LocatePrograms(c.BinDir, c.BinNames); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	described, err := runner.Run(ctx, programs.Invocation{Program: "postgres", Args: []string{"--describe-config"}})
@@ -53,9 +52,4 @@ func ReadControl(dataDir string) (postgres.Control, error) {
 		return postgres.Control{}, fmt.Errorf("local: %w", err)
 	}
 	return c.Control, nil
-}
-
-// CheckMethod validates the configuration of a method without running it.
-func CheckMethod(m postgres.Method) error {
-	return clone.ValidateMethod(m)
 }

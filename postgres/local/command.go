@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
@@ -25,7 +25,7 @@ import (
 // are passed on the command line, so that no file can override them. For example, with restart_after_crash a primary
 // would find standby.signal and come back as a replica.
 func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Command, err error) {
-	defer op.WrapError(&err, "command")
+	defer fsutil.WrapError(&err, "command")
 	if err := ctx.Err(); err != nil {
 		return postgres.Command{}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -121,7 +122,7 @@ func TestLockoutDuringBootstrapIsReported(t *testing.T) {
 	r.must(err)
 	command, err := r.Command(t.Context(), postgres.RolePrimary)
 	r.must(err)
-	postgrestest.Start(t, command)
+	pgtest.Start(t, command)
 	r.awaitStatus("reported", func(st postgres.Status) bool {
 		return strings.Contains(problem.Find(st.Problems, problemcode.LoginFailed).Cause, "refused TLS")
 	})
@@ -158,7 +159,7 @@ func TestUnknownParameters(t *testing.T) {
 	}
 	require.Equal(t, map[string]bool{"no_such": true, "no_such_either": true, "work_mem": false}, unknown)
 
-	names, err := CheckPrograms(t.Context(), r.cfg,
+	names, err := r.cfg.CheckPrograms(t.Context(),
 		[]string{"Work_Mem", "archive_mode", "no_such", "zero_damaged_pages", "auto_explain.x", "wal_keep_segments"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"no_such"}, names)

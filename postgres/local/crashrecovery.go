@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -17,7 +17,7 @@ func (s *Server) crashRecoveryPosition(ctx context.Context, st postgres.Status) 
 	if !errors.Is(st.Err, postgres.ErrStarting) || st.Control.State != postgres.ControlInCrashRecovery {
 		return 0
 	}
-	position, _ := op.RunOrAbandon(ctx, func() wal.LSN {
+	position, _ := fsutil.RunOrAbandon(ctx, func() wal.LSN {
 		for _, child := range pgproc.Children(st.Control.PostmasterPIDNow) {
 			if _, segment, ok := strings.Cut(child.Title, ": startup recovering "); ok {
 				_, start, _ := wal.ParseSegmentName(segment, st.Control.WALSegmentSize)

@@ -4,13 +4,13 @@ import (
 	"context"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
 // AwaitExit implements postgres.ExitWatcher.
 func (s *Server) AwaitExit(ctx context.Context, seen postgres.Status) (err error) {
-	defer op.WrapError(&err, "watch processes")
+	defer fsutil.WrapError(&err, "watch processes")
 	pids := []int{seen.BackendPID}
 	if seen.ReceiverPID != 0 {
 		pids = append(pids, seen.ReceiverPID)

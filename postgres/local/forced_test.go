@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // TestForcedParameters checks that neither the settings, the base file nor ALTER SYSTEM can override a forced parameter,
@@ -21,7 +21,7 @@ import (
 //
 //make:ci
 func TestForcedParameters(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			number, err := strconv.Atoi(major)
 			if err != nil {
@@ -74,7 +74,7 @@ func TestForcedParameters(t *testing.T) {
 
 // TestOtherMajor checks that Identify and Clone reject a server of another major version.
 func TestOtherMajor(t *testing.T) {
-	versions := postgrestest.Versions()
+	versions := pgtest.Versions()
 	for i, major := range versions {
 		other := versions[(i+1)%len(versions)]
 		if other == major {

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -29,7 +30,7 @@ func (r *rig) sample() feature.Indicators {
 
 // TestIndicators checks that a sample is empty on a new server, and finds each condition on every version.
 func TestIndicators(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, func(c *Config) { c.InitdbOptions = []string{"encoding=UTF8", "locale=C"} }).primary()
 			in := r.sample()

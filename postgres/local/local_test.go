@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -28,7 +29,7 @@ func config(t *testing.T, major string, s postgrestest.Setup) local.Config {
 	t.Helper()
 	return local.Config{
 		Name: s.Name, Scope: s.Scope, DataDir: s.DataDir,
-		BinDir: postgrestest.BinDir(t, major), BinNames: map[string]string{"initdb": postgrestest.CachingInitdb(t, major)},
+		BinDir: postgrestest.BinDir(t, major), BinNames: map[string]string{"initdb": pgtest.CachingInitdb(t, major)},
 		PGPass:        filepath.Join(s.Home, "pgpass"),
 		Listen:        net.JoinHostPort(s.Host, strconv.Itoa(s.Port)),
 		Superuser:     local.Credentials{Username: s.Superuser, Password: s.SuperuserPassword},
@@ -44,7 +45,7 @@ func config(t *testing.T, major string, s postgrestest.Setup) local.Config {
 //
 //make:test
 func TestController(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run("postgresql"+major, func(t *testing.T) {
 			t.Parallel()
 			postgrestest.RunConformance(t, postgrestest.Harness{

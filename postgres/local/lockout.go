@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/problem"
@@ -100,7 +100,7 @@ func (l *lockoutTracker) blockingLock() (_ catalogLock, found bool) {
 func (s *Server) pidFileSaysReady(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	ready, read := op.RunOrAbandon(ctx, func() bool {
+	ready, read := fsutil.RunOrAbandon(ctx, func() bool {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		return p.Status == "ready" && pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
 	})

@@ -44,7 +44,7 @@ func TestRestoreLostCluster(t *testing.T) {
 		repo, err := tool.Open(t.Context(), at)
 		b.must(err)
 		recovery.Target = target
-		restored, err := b.RestoreLostCluster(t.Context(), feature.LostCluster{Method: postgres.Method(commands.Clone), Repository: repo,
+		restored, err := b.RestoreLostCluster(t.Context(), feature.LostCluster{Method: commands.Clone, Repository: repo,
 			Recovery: recovery, Timeline: 5, PromotionID: "restored"}, nil)
 		return b, restored, err
 	}

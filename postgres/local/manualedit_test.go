@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -57,7 +58,7 @@ func TestEnvironmentalStartFailure(t *testing.T) {
 	r.must(err)
 	command, err := r.Command(t.Context(), postgres.RolePrimary)
 	r.must(err)
-	r.proc = postgrestest.Start(t, command)
+	r.proc = pgtest.Start(t, command)
 	if err := r.WaitAccepting(t.Context()); err == nil {
 		t.Fatal("the server started on an address that is in use")
 	}

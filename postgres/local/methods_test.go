@@ -15,8 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // repository is a local pgBackRest repository.
@@ -271,7 +271,7 @@ func (r *rig) archives() {
 
 // TestNewClusterIdentity checks on every version that a cluster bootstrapped from a copy gets a new identity.
 func TestNewClusterIdentity(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			a := newRig(t, major, nil).primary()
 			a.sql("CREATE TABLE public.t AS SELECT 1 AS n")

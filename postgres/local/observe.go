@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -360,7 +360,7 @@ func (l *sqlObserver) fillReplicaTimeline(ctx context.Context, s *Server, st *po
 
 // hasNoLaterTimeline reports whether pg_wal definitely has no history file of a later timeline.
 func hasNoLaterTimeline(ctx context.Context, dataDir string, timeline wal.Timeline) bool {
-	none, _ := op.RunOrAbandon(ctx, func() bool {
+	none, _ := fsutil.RunOrAbandon(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
 		return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
 			tl, ok := wal.ParseHistoryFileName(e.Name())
@@ -437,7 +437,7 @@ func (l *sqlObserver) timelineHistory(ctx context.Context, s *Server, started ti
 	if l.history.history.Tip == tip && l.history.serverStartMicros == started.UnixMicro() {
 		return l.history.history
 	}
-	history, ok := op.RunOrAbandon(ctx, func() wal.History {
+	history, ok := fsutil.RunOrAbandon(ctx, func() wal.History {
 		h, err := datadir.ReadTimelineHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)

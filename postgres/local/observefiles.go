@@ -8,7 +8,6 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/rewind"
 	"github.com/pgregent/pgregent/problem"
@@ -40,7 +39,7 @@ type dataDirObserver struct {
 func (f *dataDirObserver) observe(ctx context.Context) dataDirState {
 	select {
 	case f.sem <- struct{}{}:
-		seen, ok := op.RunOrAbandon(ctx, func() dataDirState {
+		seen, ok := fsutil.RunOrAbandon(ctx, func() dataDirState {
 			defer func() { <-f.sem }()
 			return f.s.observeDataDir()
 		})

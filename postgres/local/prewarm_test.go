@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // sqlIn runs a script in a database and returns the first column of its last result.
@@ -50,7 +50,7 @@ func (r *rig) prewarmFunctions() (names []string) {
 // TestPrewarm loads the hot pages of two databases on a standby whose buffers are full of other pages. No database that
 // prewarming uses has an extension.
 func TestPrewarm(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) { testPrewarm(t, major) })
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -198,7 +198,7 @@ func (s *Server) requestFork(ctx context.Context) (refusal string, _ error) {
 func (s *Server) samplePostmaster(ctx context.Context) pgproc.ForkSample {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	sample, _ := op.RunOrAbandon(ctx, func() pgproc.ForkSample {
+	sample, _ := fsutil.RunOrAbandon(ctx, func() pgproc.ForkSample {
 		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
 		return pgproc.SampleForks(p.PID)
 	})

@@ -12,14 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // TestProfile checks that a standby finds its dependencies, shows no secret, and differs from its primary only in
 // settings that are marked as legitimate differences.
 func TestProfile(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			a := newRig(t, major, func(c *Config) { c.InitdbOptions = []string{"encoding=UTF8", "locale=C"} }).primary()
 			a.sql("ALTER SYSTEM SET ssl_passphrase_command = 'echo swordfish'")

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
@@ -43,7 +42,7 @@ const (
 // SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
 // requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
 func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timeline) (err error) {
-	defer op.WrapError(&err, "promote")
+	defer fsutil.WrapError(&err, "promote")
 	pid, err := s.dir.PostmasterPID()
 	if err != nil {
 		return err
@@ -96,7 +95,7 @@ func (s *Server) Promote(ctx context.Context, id string, minTimeline wal.Timelin
 		if pgproc.HasExited(pid) {
 			return postgres.ErrNotRunning
 		}
-		if err := op.Sleep(ctx, promotePollInterval); err != nil {
+		if err := osproc.Sleep(ctx, promotePollInterval); err != nil {
 			return err
 		}
 		if time.Now().After(again) {
@@ -127,7 +126,7 @@ func (s *Server) replayAndCloseArchive(ctx context.Context, reopen *func()) erro
 	defer pgsql.Close(conn)
 	err = pgsql.Exec(ctx, conn, "SELECT pg_wal_replay_resume()") // The promotion would end a pause too.
 	for polls, isClosed := 1, false; ; polls++ {
-		if err := cmp.Or(err, op.Sleep(ctx, unblockPollInterval)); err != nil {
+		if err := cmp.Or(err, osproc.Sleep(ctx, unblockPollInterval)); err != nil {
 			return err
 		}
 		if polls == pollsBeforeHastening {
@@ -181,7 +180,7 @@ func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 
 // Checkpoint implements postgres.Controller.
 func (s *Server) Checkpoint(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "checkpoint")
+	defer fsutil.WrapError(&err, "checkpoint")
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go s.resumeCheckpointerWhenStopped(ctx)
@@ -199,7 +198,7 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 // resumeCheckpointerWhenStopped resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
 func (s *Server) resumeCheckpointerWhenStopped(ctx context.Context) {
 	var checkpointers []pgproc.Child
-	for op.Sleep(ctx, shutdown.PhaseGrace) == nil {
+	for osproc.Sleep(ctx, shutdown.PhaseGrace) == nil {
 		// Listing the children reads every process of the machine, which is too costly to repeat during a long
 		// checkpoint. If the checkpointer exits, the checkpoint fails and ctx ends.
 		if len(checkpointers) == 0 {
@@ -235,7 +234,7 @@ func (s *Server) awaitExitReason(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, exitReasonTimeout)
 	defer cancel()
 	for {
-		if why := s.serverLog.ExitReason(); why != "" || op.Sleep(ctx, acceptPollInterval) != nil {
+		if why := s.serverLog.ExitReason(); why != "" || osproc.Sleep(ctx, acceptPollInterval) != nil {
 			return why
 		}
 	}
@@ -275,7 +274,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 				return nil
 			}
 		}
-		if err := op.Sleep(ctx, acceptPollInterval); err != nil {
+		if err := osproc.Sleep(ctx, acceptPollInterval); err != nil {
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 		}
 	}

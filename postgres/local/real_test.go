@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -29,7 +29,7 @@ import (
 //
 //make:test
 func TestControlFile(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, func(c *Config) {
 				c.InitdbOptions = append(c.InitdbOptions, "data-checksums", "wal-segsize=1")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -20,7 +20,7 @@ import (
 // a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that
 // confirmation it requests no receiver for the old upstream, although one requested just before may still appear.
 func (s *Server) StopReceiving(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "stop the WAL receiver")
+	defer fsutil.WrapError(&err, "stop the WAL receiver")
 	conn, err := s.reloadAndConnect(ctx)
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 			err = terminateReceivers(pids)
 		}
 		if err == nil && idlePolls < 1 {
-			err = op.Sleep(ctx, 10*time.Millisecond)
+			err = osproc.Sleep(ctx, 10*time.Millisecond)
 		}
 		if err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -31,11 +31,11 @@ SELECT pid, usename, datname, application_name, client, wait_event FROM blockers
 func (s *Server) UnblockReplay(ctx context.Context) {
 	reported := map[int]bool{}
 	warned := false
-	for op.Sleep(ctx, unblockDelay) == nil {
+	for osproc.Sleep(ctx, unblockDelay) == nil {
 		conn, err := s.client.ConnectLocal(ctx, map[string]string{"statement_timeout": "2000"})
 		for err == nil {
 			if err = s.terminateReplayBlockers(ctx, conn, reported); err == nil {
-				err = op.Sleep(ctx, unblockPollInterval)
+				err = osproc.Sleep(ctx, unblockPollInterval)
 			}
 		}
 		pgsql.Close(conn)

@@ -18,10 +18,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -239,9 +239,9 @@ func TestRewindKilled(t *testing.T) {
 	seen := map[postgres.DataState]int{}
 	for _, later := range []time.Duration{0, 20 * time.Millisecond} { // while it writes
 		left, _ := a.stoppedRewind(b, func(ctx context.Context) {
-			for !fsutil.Exists(big) && op.Sleep(ctx, time.Millisecond) == nil {
+			for !fsutil.Exists(big) && osproc.Sleep(ctx, time.Millisecond) == nil {
 			}
-			_ = op.Sleep(ctx, later)
+			_ = osproc.Sleep(ctx, later)
 		})
 		if seen[left]++; left == postgres.DataInterrupted {
 			// Single-user mode makes the same checks as a postmaster, and exits if it passes them.
@@ -257,7 +257,7 @@ func TestRewindKilled(t *testing.T) {
 		restore()
 	}
 	for delay := 20 * time.Millisecond; ; delay += delay / 2 {
-		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = op.Sleep(ctx, delay) })
+		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = osproc.Sleep(ctx, delay) })
 		if err == nil {
 			break
 		}

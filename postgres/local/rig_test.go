@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/copies"
@@ -29,7 +30,7 @@ type rig struct {
 	*Server
 	rigFeatures
 	t    *testing.T
-	proc *postgrestest.Server
+	proc *pgtest.Server
 }
 
 // rigFeatures holds the features of a rig, so that a test can call their methods on the rig.
@@ -63,7 +64,7 @@ func newRig(t *testing.T, major string, change func(*Config)) *rig {
 	t.Helper()
 	cfg := valid(t)
 	cfg.BinDir, cfg.BinNames = postgrestest.BinDir(t, major),
-		map[string]string{"initdb": postgrestest.CachingInitdb(t, major)}
+		map[string]string{"initdb": pgtest.CachingInitdb(t, major)}
 	cfg.Listen = net.JoinHostPort("127.0.0.1", strconv.Itoa(postgrestest.FreePort(t)))
 	cfg.Superuser.Password, cfg.Replication.Password = "canary-4711", "canary-4712"
 	cfg.InitdbOptions = []string{"auth=scram-sha-256", "locale=C", "no-instructions"}
@@ -102,7 +103,7 @@ func (r *rig) start(role postgres.Role, s postgres.Settings, up postgres.Upstrea
 	r.must(err)
 	command, err := r.Command(ctx, role)
 	r.must(err)
-	r.proc = postgrestest.Start(r.t, command)
+	r.proc = pgtest.Start(r.t, command)
 	r.must(r.WaitAccepting(ctx))
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
@@ -105,8 +106,8 @@ func Open(cfg Config, features ...Feature) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, programs: programs.New(cfg.Log)}
 	s.streamGrace = streamGrace
-	s.listenHosts, s.port, _ = splitListen(cfg.Listen) // validatedWithDefaults has validated both
-	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
+	s.listenHosts, s.port, _ = localconfig.SplitListen(cfg.Listen) // validatedWithDefaults has validated both
+	s.peerHost, s.peerPort, _ = localconfig.SplitHostPort(cfg.Connect)
 	s.createComponents()
 	if err := s.dir.CheckStateFormat(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)

@@ -12,10 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // failStart starts a server that is expected to fail, and returns the reason.
@@ -26,7 +26,7 @@ func (r *rig) failStart(s postgres.Settings) string {
 	r.must(err)
 	command, err := r.Command(ctx, postgres.RolePrimary)
 	r.must(err)
-	r.proc = postgrestest.Start(r.t, command)
+	r.proc = pgtest.Start(r.t, command)
 	err = r.WaitAccepting(ctx)
 	var start *postgres.StartError
 	require.ErrorAs(r.t, err, &start)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -72,7 +73,7 @@ func TestSettingsThatBreakTheNextStart(t *testing.T) {
 		{"archive_mode", "perhaps", "invalid value"},
 		{"session_preload_libraries", strings.Repeat("auto_explain,", 12000) + "auto_explain", "too long"},
 	}
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, nil).primary()
 			for _, b := range bombs {
@@ -121,7 +122,7 @@ exec unshare --user --map-current-user --keep-caps --mount sh -c '
 // TestLockoutIsReverted checks that settings that lock the agent out are reverted at once and without a login, even if they are
 // first read at a start.
 func TestLockoutIsReverted(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, nil).primary()
 			good := r.settings()
@@ -259,7 +260,7 @@ func TestFailedStart(t *testing.T) {
 		r.configure(s)
 		command, err := r.Command(t.Context(), postgres.RolePrimary)
 		r.must(err)
-		r.proc = postgrestest.Start(t, command)
+		r.proc = pgtest.Start(t, command)
 		if err := r.WaitAccepting(t.Context()); !errors.Is(err, postgres.ErrNotRunning) {
 			t.Fatalf("WaitAccepting returned %v, want ErrNotRunning", err)
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // SyncSlots implements postgres.SlotManager. It also runs on replicas, so that a new leader has the slots immediately: a
@@ -14,7 +14,7 @@ import (
 // Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose
 // password hashing costs more than everything else, is opened only for other changes.
 func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
-	defer op.WrapError(&err, "slots")
+	defer fsutil.WrapError(&err, "slots")
 	if s.tryAdvancePhysicalSlots(ctx, w) {
 		return nil, nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -65,10 +65,10 @@ func (s *Server) trackStreamingFailure(ctx context.Context, st postgres.Status) 
 	case !expected || st.Streaming:
 	case e.logOffsets == nil:
 		e.disconnectedAt = st.At
-		e.logOffsets, _ = op.RunOrAbandon(ctx, s.serverLog.FileSizes)
+		e.logOffsets, _ = fsutil.RunOrAbandon(ctx, s.serverLog.FileSizes)
 	case st.At-e.disconnectedAt >= s.streamGrace:
 		offsets := e.logOffsets
-		if message, _ := op.RunOrAbandon(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
+		if message, _ := fsutil.RunOrAbandon(ctx, func() string { return s.serverLog.LastReceiverError(offsets) }); message != "" {
 			e.lastLoggedError = message
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -105,7 +105,7 @@ func (s *Server) reloadAndConnect(ctx context.Context) (*pgconn.PgConn, error) {
 		}
 		pgsql.Close(conn)
 		if err == nil {
-			err = op.Sleep(ctx, 2*time.Millisecond)
+			err = osproc.Sleep(ctx, 2*time.Millisecond)
 		}
 		if err != nil {
 			return nil, err

@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // TestTriggerFile checks that no way of setting a trigger file promotes the replicas.
 func TestTriggerFile(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			source := newRig(t, major, nil).primary()
 			r := newRig(t, major, nil)

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -152,8 +152,8 @@ func TestSplitListen(t *testing.T) {
 		{"fd00::5,10.0.0.5:5433", []string{"fd00::5", "10.0.0.5"}, 5433, "fd00::5"},
 	}
 	for _, c := range cases {
-		hosts, port, err := splitListen(c.in)
-		if err != nil || !slices.Equal(hosts, c.hosts) || port != c.port || pgclient.LocalHost(hosts) != c.local {
+		hosts, port, err := localconfig.SplitListen(c.in)
+		if err != nil || !slices.Equal(hosts, c.hosts) || port != c.port || localconfig.LocalHost(hosts) != c.local {
 			t.Errorf("%q: %v %d %v, want %v %d", c.in, hosts, port, err, c.hosts, c.port)
 		}
 	}

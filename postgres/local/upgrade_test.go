@@ -23,9 +23,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -61,7 +62,7 @@ func TestUpgrade(t *testing.T) {
 		{"pgbackrest", "15", "17", true, testUpgradeWithBackRest},
 	}
 	for _, c := range cases {
-		installed := slices.Contains(postgrestest.Versions(), c.from) && slices.Contains(postgrestest.Versions(), c.to)
+		installed := slices.Contains(pgtest.Versions(), c.from) && slices.Contains(pgtest.Versions(), c.to)
 		if !installed || c.long && os.Getenv("PROVE") != "full" {
 			continue
 		}
@@ -515,7 +516,7 @@ func testUpgradeInterrupted(t *testing.T, from string, target feature.UpgradeTar
 		a.stopLikeGuard()
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
-			for !fsutil.Exists(sign) && op.Sleep(ctx, time.Millisecond) == nil {
+			for !fsutil.Exists(sign) && osproc.Sleep(ctx, time.Millisecond) == nil {
 			}
 			cancel()
 		}()

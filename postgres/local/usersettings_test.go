@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // restrictSessions gives all sessions defaults with which no maintenance is possible.
@@ -74,7 +74,7 @@ func TestFailedStartIsRetried(t *testing.T) {
 		r.configure(s)
 		command, err := r.Command(t.Context(), postgres.RolePrimary)
 		r.must(err)
-		r.proc = postgrestest.Start(t, command)
+		r.proc = pgtest.Start(t, command)
 		require.ErrorIs(t, r.WaitAccepting(t.Context()), postgres.ErrNotRunning)
 		r.start(postgres.RolePrimary, s, postgres.Upstream{})
 		r.refused(r.configure(s), "logging_collector", s.Parameters["log_directory"])

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 )
 
 // validatedWithDefaults validates the configuration without running any program, and fills in the defaults.
@@ -147,34 +147,6 @@ func checkAccounts(c *Config) error {
 	return nil
 }
 
-// forbiddenOptions returns, by program, the options that conflict with those that this package passes.
-func forbiddenOptions() map[string][]string {
-	return map[string][]string{
-		"initdb": {"pgdata", "nosync", "no-sync", "pwfile", "pwprompt", "username", "sync-only", "version", "help"},
-		"pg_basebackup": {"pgdata", "format", "wal-method", "xlog-method", "gzip", "version", "help", "dbname",
-			"host", "port", "username", "password", "no-password", "target"},
-		"pg_rewind": {"target-pgdata", "source-pgdata", "source-server", "write-recovery-conf", "dry-run",
-			"restore-target-wal", "config-file", "no-ensure-shutdown", "version", "help"},
-	}
-}
-
-// CheckOption returns an error if Config may not contain the option, "name" or "name=value", for initdb, pg_basebackup
-// or pg_rewind.
-func CheckOption(program, option string) error {
-	option = strings.TrimPrefix(option, "--")
-	name, value, _ := strings.Cut(option, "=")
-	switch {
-	case name == "" || strings.HasPrefix(name, "-") || strings.ContainsAny(name, " \t\x00"):
-		return fmt.Errorf("%q: expected the long name of an option without dashes, or name=value", option)
-	case slices.Contains(forbiddenOptions()[program], name):
-		return fmt.Errorf("%q, which pgregent sets itself: remove it", name)
-	case program == "pg_basebackup" && name == "compress" && !strings.HasPrefix(value, "server-"):
-		return fmt.Errorf("compress=%q: a plain-format backup supports only server-side compression, such as compress=server-gzip",
-			value)
-	}
-	return nil
-}
-
 func checkOptions(c *Config) error {
 	for _, of := range []struct {
 		field, program string
@@ -183,7 +155,7 @@ func checkOptions(c *Config) error {
 		{"RewindOptions", "pg_rewind", &c.RewindOptions}} {
 		var args []string
 		for _, option := range *of.given {
-			if err := CheckOption(of.program, option); err != nil {
+			if err := localconfig.CheckOption(of.program, option); err != nil {
 				return fmt.Errorf("%s has %w", of.field, err)
 			}
 			args = append(args, "--"+strings.TrimPrefix(option, "--"))
@@ -197,7 +169,7 @@ func checkAddresses(c *Config) error {
 	if c.Listen == "" {
 		return errors.New("Config.Listen is empty: set it to host:port")
 	}
-	hosts, port, err := splitListen(c.Listen)
+	hosts, port, err := localconfig.SplitListen(c.Listen)
 	if err != nil {
 		return fmt.Errorf("Config.Listen is %q: %w", c.Listen, err)
 	}
@@ -215,63 +187,10 @@ func checkAddresses(c *Config) error {
 		}
 		c.Connect = net.JoinHostPort(host, strconv.Itoa(port))
 	}
-	if _, _, err := splitHostPort(c.Connect); err != nil {
+	if _, _, err := localconfig.SplitHostPort(c.Connect); err != nil {
 		return fmt.Errorf("Config.Connect is %q: %w", c.Connect, err)
 	}
 	return nil
-}
-
-// ListenPort returns the port of a Config.Listen value, or 0 if the value is invalid.
-func ListenPort(listen string) int {
-	_, port, _ := splitListen(listen)
-	return port
-}
-
-// DefaultConnectAddress returns the Config.Connect that Patroni derives from a Config.Listen value, or "" if the value is
-// invalid. For a wildcard address the host is localhost, which other machines cannot use.
-func DefaultConnectAddress(listen string) string {
-	hosts, port, err := splitListen(listen)
-	if err != nil || len(hosts) == 0 {
-		return ""
-	}
-	return net.JoinHostPort(pgclient.LocalHost(hosts), strconv.Itoa(port))
-}
-
-// splitListen parses "host,host:port". An IPv6 address must be in brackets or have no port.
-func splitListen(s string) (hosts []string, port int, err error) {
-	list, portText := s, "5432"
-	if i := strings.LastIndexByte(s, ':'); i >= 0 && !strings.HasSuffix(s, "]") &&
-		(strings.Count(s, ":") == 1 || s[max(i-1, 0)] == ']' || strings.ContainsAny(s, ",")) {
-		list, portText = s[:i], s[i+1:]
-	}
-	if port, err = parsePort(portText); err != nil {
-		return nil, 0, err
-	}
-	for host := range strings.SplitSeq(list, ",") {
-		host = strings.Trim(strings.TrimSpace(host), "[]")
-		if host != "" {
-			hosts = append(hosts, host)
-		}
-	}
-	return hosts, port, nil
-}
-
-// splitHostPort parses "host:port".
-func splitHostPort(s string) (host string, port int, err error) {
-	host, portText, err := net.SplitHostPort(s)
-	if err != nil {
-		return "", 0, fmt.Errorf("expected host:port: %w", err)
-	}
-	port, err = parsePort(portText)
-	return host, port, err
-}
-
-func parsePort(text string) (int, error) {
-	port, err := strconv.Atoi(text)
-	if err != nil || port < 1 || port > 65535 {
-		return 0, fmt.Errorf("invalid port %q: expected a number from 1 to 65535", text)
-	}
-	return port, nil
 }
 
 // advertisedHost returns the host at which other members reach the server: the first address that is neither loopback
@@ -290,5 +209,5 @@ func advertisedHost(hosts []string) string {
 	if all {
 		return ""
 	}
-	return pgclient.LocalHost(hosts)
+	return localconfig.LocalHost(hosts)
 }

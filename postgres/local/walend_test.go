@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -20,7 +21,7 @@ import (
 
 // TestWALEndMatchesFlushPosition kills servers whose WAL ends in awkward places, and compares with what they had flushed.
 func TestWALEndMatchesFlushPosition(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, func(c *Config) {
 				c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
@@ -140,7 +141,7 @@ func TestWALEndWithPreallocatedSegments(t *testing.T) {
 // switch is reported wherever the checkpoint is.
 func TestSwitchedByShutdown(t *testing.T) {
 	const size = 1 << 20
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, func(c *Config) {
 				c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")

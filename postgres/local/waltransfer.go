@@ -7,9 +7,10 @@ import (
 	"os"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -20,9 +21,9 @@ const walTransferPollInterval = 20 * time.Millisecond
 // ReadWAL implements postgres.WALTransferer. The result is the page before from, which the standby must already have, the
 // range itself, and the history file of the timeline.
 func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ []byte, err error) {
-	defer op.WrapError(&err, "read WAL")
+	defer fsutil.WrapError(&err, "read WAL")
 	var data []byte
-	err, finished := op.RunOrAbandon(ctx, func() error {
+	err, finished := fsutil.RunOrAbandon(ctx, func() error {
 		if err := cmp.Or(checkTransferRange(from.LSN, to), s.checkWALIsServable(ctx, from.Timeline, to)); err != nil {
 			return err
 		}
@@ -73,10 +74,10 @@ func (s *Server) checkWALIsServable(ctx context.Context, timeline wal.Timeline, 
 // AppendWAL implements postgres.WALTransferer. It writes to the files in pg_wal, where a standby looks for WAL and for new
 // timelines after streaming has failed.
 func (s *Server) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) (err error) {
-	defer op.WrapError(&err, "append WAL")
+	defer fsutil.WrapError(&err, "append WAL")
 	st := s.Observe(ctx)
 	for st.Streaming { // The WAL receiver may not have noticed the crash yet, and may still write.
-		if err := op.Sleep(ctx, walTransferPollInterval); err != nil {
+		if err := osproc.Sleep(ctx, walTransferPollInterval); err != nil {
 			return fmt.Errorf("the server is still streaming: %w", err)
 		}
 		st = s.Observe(ctx)
@@ -93,7 +94,7 @@ func (s *Server) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, d
 		}
 		// A reload ends the startup process's wait of wal_retrieve_retry_interval. It has no effect if it arrives during
 		// an attempt to connect, so it is repeated.
-		if err := cmp.Or(s.Reload(ctx), op.Sleep(ctx, walTransferPollInterval)); err != nil {
+		if err := cmp.Or(s.Reload(ctx), osproc.Sleep(ctx, walTransferPollInterval)); err != nil {
 			return fmt.Errorf("WAL replay has not reached %v: %w", to, err)
 		}
 		if next := s.Observe(ctx); next.Responding {

@@ -10,14 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // TestWALTransfer gives a standby the commits that its crashed primary never sent, and promotes it.
 func TestWALTransfer(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) { testWALTransfer(t, major) })
 	}
 }
@@ -75,7 +75,7 @@ func testWALTransfer(t *testing.T, major string) {
 // TestWALTransferAcrossTimelines passes WAL in parts that end inside a record, at the end of a segment, and after a
 // timeline switch. The standby is then promoted with all of it.
 func TestWALTransferAcrossTimelines(t *testing.T) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run(major, func(t *testing.T) { testWALTransferAcrossTimelines(t, major) })
 	}
 }

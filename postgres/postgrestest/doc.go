@@ -1,6 +1,5 @@
 // Package postgrestest provides test helpers for code that controls PostgreSQL:
 //   - Main runs a test binary as an unprivileged user.
-//   - Server is a real postmaster started from a postgres.Command.
 //   - RunConformance is the conformance suite for real Controllers and their capabilities.
 //
 // The package does not install PostgreSQL; BinDir locates an existing installation. It is not meant for production

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -52,7 +53,7 @@ type node struct {
 	setup Setup
 	ctl   postgres.Controller
 	caps  postgres.Capabilities
-	srv   *Server
+	srv   *pgtest.Server
 }
 
 // newNode creates a controller for a new data directory.
@@ -61,7 +62,7 @@ func newNode(t *testing.T, h Harness, name string) *node {
 	home := t.TempDir()
 	n := &node{t: t, h: h, setup: Setup{
 		Name: name, Scope: "suite", DataDir: filepath.Join(home, "data"), Home: home, Host: "127.0.0.1",
-		Port:      FreePort(t),
+		Port:      pgtest.FreePort(t),
 		Superuser: "admin", SuperuserPassword: `pa:ss\'wo rd`, Replication: "replicator", ReplicationPassword: "secret",
 	}}
 	n.openController()
@@ -135,7 +136,7 @@ func (n *node) configureAndStart(role postgres.Role, up postgres.Upstream) {
 	if err != nil {
 		n.t.Fatalf("%s: command: %v", n.setup.Name, err)
 	}
-	n.srv = Start(n.t, command)
+	n.srv = pgtest.Start(n.t, command)
 }
 
 // callContext returns a context for one call.

@@ -1,13 +1,10 @@
 package postgrestest
 
 import (
-	"os"
-	"os/exec"
 	"testing"
-)
 
-// reexecutedEnv is the environment variable that marks a test binary re-executed by Main as the unprivileged user.
-const reexecutedEnv = "PGREGENT_TEST_REEXECUTED"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
+)
 
 // Main runs the tests and returns the exit code. Call it from TestMain:
 //
@@ -16,7 +13,7 @@ const reexecutedEnv = "PGREGENT_TEST_REEXECUTED"
 // PostgreSQL refuses to run as root. When run as root, Main executes a copy of the test binary as an unprivileged user
 // ($PGREGENT_TEST_USER, postgres or nobody), with HOME and TMPDIR in a directory that this user owns. If TMPDIR is unset
 // and /dev/shm has 4 GB free, that directory is in memory. For other users, and when fuzzing, the tests run in this
-// process. The test process becomes a child subreaper, so that Server can wait for the backends of a killed postmaster.
+// process. The test process becomes a child subreaper, so that it can wait for the backends of a killed postmaster.
 // On systems other than Linux, Main only runs the tests.
 //
 // When run as root with CAP_SYS_ADMIN, Main also gives the tests a private IPC namespace and a private /dev/shm, so that
@@ -26,42 +23,22 @@ const reexecutedEnv = "PGREGENT_TEST_REEXECUTED"
 //
 // A coverage profile is copied back to the requested path. Other profiles are written only if the unprivileged user has
 // permission.
-func Main(m *testing.M) int {
-	return mainAs(m, Privileges{}, nil)
+func Main(m *testing.M) int { return pgtest.Main(m) }
+
+// NewestVersion returns the latest major version of PostgreSQL, from 15 to 19, whose programs are in $PGREGENT_PG<major> or
+// in Debian's location, and "15" if there is none. PGREGENT_PG_ONLY overrides it.
+func NewestVersion() string { return pgtest.NewestVersion() }
+
+// BinDir returns the bin directory of a PostgreSQL version. If it is not installed, the test is skipped, or fails if
+// PGREGENT_REQUIRE is 1.
+func BinDir(t testing.TB, major string) string {
+	t.Helper()
+	return pgtest.BinDir(t, major)
 }
 
-// Privileges are what MainPrivileged gives to the unprivileged user.
-type Privileges struct {
-	Caps    []uintptr // ambient capabilities (Linux)
-	Network bool      // a network namespace of its own, with the loopback interface up
-	Cgroup  bool      // a cgroup v2 directory delegated to the user
+// FreePort returns an unused TCP port on 127.0.0.1, below the ephemeral range. It is reserved against other calls, also in
+// other processes, until this process exits.
+func FreePort(t testing.TB) int {
+	t.Helper()
+	return pgtest.FreePort(t)
 }
-
-// privilegedTestPattern are the tests that MainPrivileged runs, and privilegedEnv is set in their environment.
-const (
-	privilegedTestPattern = "^TestPrivileged"
-	privilegedEnv         = "PGREGENT_TEST_PRIVILEGED"
-)
-
-// IsPrivilegedRun reports whether this process was started by MainPrivileged.
-func IsPrivilegedRun() bool { return os.Getenv(privilegedEnv) != "" }
-
-// MainPrivileged runs the tests whose names begin with TestPrivileged, with the given privileges. Call it before Main,
-// which runs the others:
-//
-//	if os.Geteuid() == 0 {
-//		if code := postgrestest.MainPrivileged(m, p); code != 0 {
-//			os.Exit(code)
-//		}
-//	}
-//	os.Exit(postgrestest.Main(m))
-//
-// It requires root and Linux. If the privileges are unavailable, it skips those tests, or fails if PGREGENT_REQUIRE is 1.
-// IsPrivilegedRun reports whether the current process was started this way.
-func MainPrivileged(m *testing.M, p Privileges) int {
-	return mainPrivileged(m, p)
-}
-
-// MainWith is like Main but calls change on the command that re-executes the binary, for example to add ambient
-// capabilities. change is not called if the tests run in this process.
-func MainWith(m *testing.M, change func(*exec.Cmd)) int { return mainAs(m, Privileges{}, change) }

@@ -5,7 +5,6 @@ import "fmt"
 // WAL segment sizes in bytes (PostgreSQL documentation, initdb --wal-segsize). A valid size is a power of two between
 // the minimum and the maximum.
 const (
-	DefaultSegmentSize = 16 << 20
 	minSegmentSize     = 1 << 20
 	maxSegmentSize     = 1 << 30
 )

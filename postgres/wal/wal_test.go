@@ -180,21 +180,21 @@ func TestFork(t *testing.T) {
 }
 
 func TestSegments(t *testing.T) {
-	require.Equal(t, "000000020000001600000001", SegmentName(2, 0x16_01000000, DefaultSegmentSize))
+	require.Equal(t, "000000020000001600000001", SegmentName(2, 0x16_01000000, segmentSize))
 	require.Equal(t, "000000020000001600000000", SegmentName(2, 0x16_01000000, 1<<30))
 	for _, size := range []uint64{0, 1, 1<<20 + 1, 1 << 31, 1 << 40} {
 		require.Empty(t, SegmentName(2, 1, size))
 		_, _, err := ParseSegmentName("000000020000001600000001", size)
 		require.ErrorContains(t, err, "segment size")
 	}
-	tl, start, err := ParseSegmentName("0000000200000016000000FF", DefaultSegmentSize)
+	tl, start, err := ParseSegmentName("0000000200000016000000FF", segmentSize)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, tl)
 	require.EqualValues(t, 0x16_FF000000, start)
 	for _, bad := range []string{"", "0000000200000016000000F", "0000000200000016000001FF", "00000002.history",
 		"0000000200000016000000FG",
 		"0000000200000016000000ff", "000000000000001600000001", "000000020000001600000001.partial"} {
-		_, _, err := ParseSegmentName(bad, DefaultSegmentSize)
+		_, _, err := ParseSegmentName(bad, segmentSize)
 		require.Error(t, err, bad)
 	}
 	tl, ok := ParseHistoryFileName(HistoryFileName(10))
@@ -222,3 +222,5 @@ func FuzzSegmentNames(f *testing.F) {
 		}
 	})
 }
+
+const segmentSize = 16 << 20 // the default of initdb

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/lab"
 )
@@ -57,7 +58,7 @@ func withPrograms(run func() int) int {
 func runBench(t *testing.T, args ...string) (jsonReport, []byte) {
 	t.Helper()
 	if _, err := lab.EtcdProgram(); err != nil {
-		postgrestest.SkipOrFail(t, err.Error())
+		pgtest.SkipOrFail(t, err.Error())
 	}
 	self, err := os.Executable()
 	if err != nil {

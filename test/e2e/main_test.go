@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -43,6 +44,6 @@ func runNetworkTests(m *testing.M) int {
 		return 0
 	}
 	_ = tun.Close()
-	return postgrestest.MainPrivileged(m, postgrestest.Privileges{Network: true,
+	return pgtest.MainPrivileged(m, pgtest.Privileges{Network: true,
 		Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}})
 }

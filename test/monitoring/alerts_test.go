@@ -18,9 +18,9 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // TestAlerts runs real nodes through incidents and evaluates the alert rules over the scraped metrics with promtool.
@@ -136,7 +136,7 @@ func TestHandwrittenAlertRules(t *testing.T) {
 func promtool(t *testing.T, args ...string) {
 	program := os.Getenv("PGREGENT_PROMTOOL")
 	if program == "" {
-		postgrestest.SkipOrFail(t, "promtool is not installed: run make deps or set PGREGENT_PROMTOOL")
+		pgtest.SkipOrFail(t, "promtool is not installed: run make deps or set PGREGENT_PROMTOOL")
 	}
 	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)

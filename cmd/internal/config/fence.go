@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/config/configfile"
-	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
 // Fence holds the fencing configuration: pgregent's fence section, which is a mode or a mapping, and Patroni's watchdog
@@ -45,7 +45,7 @@ func buildFence(r *configfile.Reader) Fence {
 		f.Required = choice("fence.mode", "automatic", "automatic", "required") == "required"
 		f.Options.Cgroup = choice("fence.cgroup", "automatic", "automatic", "off") == "automatic"
 		if choice("fence.admission", "off", "automatic", "off") == "automatic" {
-			f.Options.AdmissionPort = local.ListenPort(r.Text("postgresql.listen"))
+			f.Options.AdmissionPort = localconfig.ListenPort(r.Text("postgresql.listen"))
 		}
 		f.Options.PIDNamespace = r.Bool("fence.pid_namespace")
 		if r.Text("fence.await_agent") == "0" {

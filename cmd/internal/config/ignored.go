@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -84,7 +85,7 @@ func checkParameters(r *configfile.Reader) {
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
 				r.Warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
-			if held, ok := postgres.ForcedParameter(name); ok && configfile.ScalarText(parameters[name]) != held.Value {
+			if held, ok := pgsettings.ForcedParameter(name); ok && configfile.ScalarText(parameters[name]) != held.Value {
 				r.Warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // copyStallTimeout is the default time that a program copying data may run with almost no progress.
@@ -23,7 +23,7 @@ func bootstrapMethod(r *configfile.Reader) postgres.Method {
 	m.Section = r.Mapping("bootstrap." + m.Name)
 	if m.Section["command"] == nil && m.Name != "pgbackrest" {
 		r.Errorf("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
-	} else if err := local.CheckMethod(m); err != nil {
+	} else if err := localconfig.ValidateMethod(m); err != nil {
 		r.Errorf("bootstrap.%s: %w", m.Name, err)
 	}
 	return m
@@ -35,7 +35,7 @@ func replicaMethods(r *configfile.Reader) postgres.Methods {
 	all := postgres.Methods{Order: dynconfig.ReplicaMethods(pg), Sections: dynconfig.ReplicaMethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
-		if err := local.CheckMethod(m); err != nil && m.Section != nil {
+		if err := localconfig.ValidateMethod(m); err != nil && m.Section != nil {
 			r.Errorf("postgresql.%s: %w", m.Name, err)
 		}
 		for name := range m.Section {

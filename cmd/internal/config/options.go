@@ -2,9 +2,9 @@ package config
 
 import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
-	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // postgresProgramArgs returns the command-line options configured for a PostgreSQL program. As in Patroni, a single
@@ -12,8 +12,8 @@ import (
 // agent.
 func postgresProgramArgs(r *configfile.Reader, path, program string) []string {
 	var out []string
-	for _, option := range postgres.ProgramOptions(unquoteOptions(r.Value(path))) {
-		if err := local.CheckOption(program, option); err != nil {
+	for _, option := range pgsettings.ProgramOptions(unquoteOptions(r.Value(path))) {
+		if err := localconfig.CheckOption(program, option); err != nil {
 			r.Warnf("%s: an option is ignored: %v", path, err)
 			continue
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
 	"github.com/pgregent/pgregent/internal/config/configfile"
-	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
 // buildPoolers returns the poolers of the pgbouncer section, or nil if it is absent.
@@ -19,7 +19,7 @@ func buildPoolers(r *configfile.Reader) *pgbouncer.Poolers {
 	o := pgbouncer.Options{Consoles: r.List("pgbouncer.consoles"), Server: r.Text("pgbouncer.server"),
 		DrainTimeout: r.Seconds("pgbouncer.pause_timeout", 0)}
 	if all := r.List("vip.addresses"); len(all) > 0 {
-		port := strconv.Itoa(local.ListenPort(r.Text("postgresql.listen")))
+		port := strconv.Itoa(localconfig.ListenPort(r.Text("postgresql.listen")))
 		if prefix, err := netip.ParsePrefix(all[0]); err == nil {
 			o.Server = cmp.Or(o.Server, net.JoinHostPort(prefix.Addr().String(), port))
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local"
@@ -69,7 +70,7 @@ func buildPostgreSQL(r *configfile.Reader) local.Config {
 		p.Superuser.Username, p.Superuser.NoPassword = defaultSuperuser(), p.Superuser.Password == ""
 	}
 	if p.Connect == "" {
-		p.Connect = local.DefaultConnectAddress(p.Listen)
+		p.Connect = localconfig.DefaultConnectAddress(p.Listen)
 	}
 	if p.PostBootstrap == "" {
 		p.PostBootstrap = r.Text("bootstrap.post_init")

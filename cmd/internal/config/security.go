@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/redact"
-	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
 // isLoopbackOnly reports whether all hosts of listen, "host[,host...][:port]", are loopback addresses.
@@ -189,7 +189,7 @@ func (c *Config) CertificateExpiry() map[string]time.Time {
 		"postgresql.authentication.rewind.sslcert",
 	} {
 		data, _ := os.ReadFile(c.Settings.Text(setting))
-		if at, ok := local.CertificateExpiry(data); ok {
+		if at, ok := localconfig.EarliestExpiry(data); ok {
 			expiry[setting] = at
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/internal/config/configfile"
-	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
 // buildVIPs returns the addresses of the vip section, which share one interface.
@@ -22,7 +22,7 @@ func buildVIPs(r *configfile.Reader) (all []vip.Options) {
 		all = append(all, o)
 		if listen := r.Text("postgresql.listen"); !listensOn(listen, ip) {
 			r.Warnf("postgresql.listen is %q, so PostgreSQL does not listen on the virtual address %v; set it to *:%d",
-				listen, ip, local.ListenPort(listen))
+				listen, ip, localconfig.ListenPort(listen))
 		}
 	}
 	if len(r.List("vip.addresses")) == 0 && r.Value("vip") != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -180,7 +181,7 @@ func (f File) setParameters(parameters map[string]string) {
 	// A user may set these, but the agent also derives them from the current standbys, so a copy would become stale.
 	standbyLists := []string{"synchronous_standby_names", "synchronized_standby_slots"}
 	for name, value := range parameters {
-		_, isForced := postgres.ForcedParameter(name)
+		_, isForced := pgsettings.ForcedParameter(name)
 		isManaged := len(dynconfig.IgnoredParameterWarnings(map[string]any{"parameters": map[string]any{name: value}})) > 0
 		isForbidden := dynconfig.WhyParameterForbidden(name) != ""
 		protected, isProtected := postgres.ProtectedParameter(name)

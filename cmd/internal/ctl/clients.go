@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/postgres/local"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
 // This file generates the configuration of HAProxy and PgBouncer. The timeouts are tuned for a leader change
@@ -129,7 +129,7 @@ func (a *app) configPgBouncerCommand() *cobra.Command {
 
 // stablePrimaryAddress returns an address that follows the primary across failovers.
 func (s *session) stablePrimaryAddress(given string) string {
-	port := local.ListenPort(s.config.PostgreSQL.Listen)
+	port := localconfig.ListenPort(s.config.PostgreSQL.Listen)
 	switch c := s.config; {
 	case given != "":
 		return given

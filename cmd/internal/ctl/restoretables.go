@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // restoreTables restores a copy, writes tables or a database to a file, and removes the copy unless --keep is given.
@@ -187,7 +188,7 @@ func quoteForShell(word string) string {
 	if plainWord.MatchString(word) {
 		return word
 	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return osproc.ShellQuote(word)
 }
 
 // quoteConnValue quotes a value for a libpq connection string.

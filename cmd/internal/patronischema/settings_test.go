@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // schema is a Python script that prints the path of every setting known to Patroni's validator.
@@ -41,7 +41,7 @@ walk(schema, [])
 func askPatroni(t *testing.T, script string, atLeast int) []string {
 	patroni := os.Getenv("PGREGENT_PATRONI")
 	if patroni == "" {
-		postgrestest.SkipOrFail(t, "Patroni is missing: PGREGENT_PATRONI is not set; run make deps")
+		pgtest.SkipOrFail(t, "Patroni is missing: PGREGENT_PATRONI is not set; run make deps")
 	}
 	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", "-c", script)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1",

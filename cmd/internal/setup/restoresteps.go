@@ -96,7 +96,7 @@ func (r stepEnv) openUnusedServer(pg installation, dataDir string) (*local.Serve
 
 func (r stepEnv) describeLostCluster(ctx context.Context, plan backups.LostCluster) (feature.LostCluster, error) {
 	commands, err := r.tool.Install(ctx, r.location)
-	return feature.LostCluster{Method: postgres.Method(commands.Clone), Repository: r.repo,
+	return feature.LostCluster{Method: commands.Clone, Repository: r.repo,
 		Recovery: plan.Recovery, Timeline: plan.FreeTimeline}, err
 }
 

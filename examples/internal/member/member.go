@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -43,8 +42,10 @@ func Run(change func(*ha.Config)) {
 	Must(err)
 	machine, _, err := net.SplitHostPort(api)
 	Must(err)
+	_, port, err := net.SplitHostPort(listen)
+	Must(err)
 	server, err := local.Open(local.Config{Name: name, Scope: scope, DataDir: data, Listen: listen,
-		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.ListenPort(listen))), // Listen may be a wildcard address
+		Connect:     net.JoinHostPort(machine, port), // Listen may be a wildcard address
 		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -32,5 +33,5 @@ func (c *Config) CanCloneWithoutLeader() bool {
 	if c.StandbyCluster && !c.store.Initialize.Valid() {
 		order = c.Remote.Methods
 	}
-	return len(postgres.NoLeaderMethods(known.Named(order))) > 0
+	return len(pgsettings.NoLeaderMethods(known.Named(order))) > 0
 }

@@ -101,7 +101,7 @@ func ReplacedValueWarnings(d dynconfig.Dynamic) (warnings []string) {
 	parameters := Merge(postgres.Settings{}, d.PostgreSQL).Parameters
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		value := parameters[name]
-		forced, isForced := postgres.ForcedParameter(name)
+		forced, isForced := ForcedParameter(name)
 		protected, isProtected := postgres.ProtectedParameter(name)
 		switch {
 		case isForced && !isSameValue(value, forced.Value):
@@ -147,7 +147,7 @@ func sortedKeyUnion[V any](a, b map[string]V) []string {
 // parameterEffect determines the effect of one parameter from the server's description of it.
 func parameterEffect(name, value string, given bool, server map[string]Parameter) (Effect, string) {
 	row, known := server[strings.ToLower(name)]
-	if h, ok := postgres.ForcedParameter(name); ok {
+	if h, ok := ForcedParameter(name); ok {
 		return EffectNone, fmt.Sprintf("pgregent always sets it to %s: %s", h.Value, h.Why)
 	}
 	if row.Altered {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // errEmptied is the error for a repository that the cluster has used, and that has no backups or archive any more. A file system
@@ -50,7 +49,7 @@ func testWrite(ctx context.Context, repo backup.Repository, space backup.Space, 
 		return fmt.Errorf("%w: %w", errNotWritable, err)
 	}
 	// The write that has filled the file system may have left room for a small file.
-	if isArchiverStalled && space.Size > 0 && space.Free < wal.DefaultSegmentSize {
+	if isArchiverStalled && space.Size > 0 && space.Free < defaultSegmentSize {
 		return fmt.Errorf("%w: it has no room for a WAL segment", backup.ErrFull)
 	}
 	return nil

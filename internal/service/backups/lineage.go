@@ -12,6 +12,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
+// defaultSegmentSize is the size of a WAL segment in bytes, unless initdb was given another.
+const defaultSegmentSize = 16 << 20
+
 // lineage is the part of a repository that belongs to one branch.
 type lineage struct {
 	KeptBranch
@@ -58,7 +61,7 @@ func newLineage(b KeptBranch, c backup.Catalog, damage []backup.Damage) (*lineag
 	}
 	archive := archiveOf(c, b.SystemID)
 	l := &lineage{KeptBranch: b, history: history, major: archive.Major}
-	l.segmentSize = wal.LSN(cmp.Or(archive.SegmentSize, wal.DefaultSegmentSize))
+	l.segmentSize = wal.LSN(cmp.Or(archive.SegmentSize, defaultSegmentSize))
 
 	damaged := map[wal.Position]bool{}
 	for _, d := range damage {

@@ -14,7 +14,7 @@ func nextRun(p backup.Policy, last time.Time, interval time.Duration) time.Time 
 	if p.At == "" {
 		return last.Add(interval)
 	}
-	clock, _ := time.Parse(backup.TimeOfDayLayout, p.At)
+	clock, _ := p.TimeOfDay()
 	zone, err := time.LoadLocation(p.Zone)
 	if err != nil { // Another member has validated the zone. A backup at the wrong hour is better than none.
 		zone = time.UTC

@@ -71,7 +71,7 @@ func (p PostgreSQL) Validate() error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Parameters)) {
-		forced, isForced := postgres.ForcedParameter(name)
+		forced, isForced := pgsettings.ForcedParameter(name)
 		managed, isManaged := postgres.ProtectedParameter(name)
 		switch {
 		case !parameterNamePattern.MatchString(name):

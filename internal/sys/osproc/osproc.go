@@ -3,6 +3,7 @@
 package osproc
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -30,3 +31,15 @@ const DefaultTimerSlack = 50 * time.Microsecond
 // RestoreName names this process after its first argument. Linux names it after the executed path, so a process that was started as
 // /proc/self/exe would be "exe" to ps and pgrep. It does nothing on other systems.
 func RestoreName() { _ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0) }
+
+// Sleep sleeps for d. If ctx ends first, it returns the cause.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

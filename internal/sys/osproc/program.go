@@ -61,3 +61,6 @@ func interpreterOf(path string) string {
 	}
 	return words[0]
 }
+
+// ShellQuote encloses s in single quotes, which makes it one word for /bin/sh.
+func ShellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

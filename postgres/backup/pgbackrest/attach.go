@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // savedControlPrefix and the size of WAL segments form the name of a copy of pg_control in each archive. archive-get selects the

@@ -9,14 +9,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 func TestBlockIncremental(t *testing.T) {
 	newest := os.Getenv("PGREGENT_PGBACKREST")
 	if newest == "" {
-		postgrestest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
+		pgtest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
 	}
 	r := newRig(t, newest, nil)
 	r.startCluster()

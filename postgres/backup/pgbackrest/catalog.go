@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

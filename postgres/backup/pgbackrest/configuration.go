@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
-	"github.com/pgregent/pgregent/postgres/internal/shell"
 )
 
 const stanza = "pgregent"
@@ -72,8 +72,8 @@ func (c configuration) write(dir string) error {
 	processes, _ := strconv.Atoi(c.location.general["process-max"])
 	return writePrivate(dir, scriptName, strings.NewReplacer(
 		"@ENVIRONMENT@", backrest.EnvironmentScript(false),
-		"@PROGRAM@", shell.Quote(c.program.path),
-		"@DIR@", shell.Quote(dir),
+		"@PROGRAM@", osproc.ShellQuote(c.program.path),
+		"@DIR@", osproc.ShellQuote(dir),
 		"@PUSHES@", strconv.Itoa(max(processes, 4)),
 		"@REPOSITORY@", fmt.Sprintf("%.4x", sha256.Sum256([]byte(c.url))),
 	).Replace(scriptTemplate))
@@ -193,6 +193,6 @@ func connectionEnv(dir string) []string {
 // scriptCommand returns the beginning of an archive_command or a restore_command. The shell reads the script, so that dir
 // may be on a file system that forbids executables.
 func scriptCommand(dir, action, dataDir string) string {
-	command := fmt.Sprintf("/bin/sh %s %s %s", shell.Quote(filepath.Join(dir, scriptName)), action, shell.Quote(dataDir))
+	command := fmt.Sprintf("/bin/sh %s %s %s", osproc.ShellQuote(filepath.Join(dir, scriptName)), action, osproc.ShellQuote(dataDir))
 	return strings.ReplaceAll(command, "%", "%%")
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // Expire implements backup.Repository. It ignores a label that the repository lacks, so that it can be repeated.

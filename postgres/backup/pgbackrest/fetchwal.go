@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // FetchWAL implements backup.Repository.

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // Current versions of pgBackRest lack the command repo-put. But archive-push stores any file whose name is not that of a WAL

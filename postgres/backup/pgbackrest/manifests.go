@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // Each backup has a manifest and a copy of it, and restores with either. But pgBackRest takes a backup without the former for

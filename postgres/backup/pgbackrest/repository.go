@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // requestTimeout limits a command whose duration does not depend on the size of the database. pgBackRest's own timeouts do not

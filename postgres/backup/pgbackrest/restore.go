@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // Restore implements backup.Repository.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/testing/testserver/s3server"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -38,7 +39,7 @@ func forEachVersion(t *testing.T, test func(t *testing.T, program string)) {
 	for _, v := range [][2]string{{"system", "pgbackrest"}, {"newest", os.Getenv("PGREGENT_PGBACKREST")}} {
 		t.Run(v[0], func(t *testing.T) {
 			if _, err := exec.LookPath(v[1]); err != nil {
-				postgrestest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
+				pgtest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
 			}
 			test(t, v[1])
 		})
@@ -234,7 +235,7 @@ func (r *rig) shell(command, file, path string) (status int, output string) {
 }
 
 type server struct {
-	*postgrestest.Server
+	*pgtest.Server
 	r    *rig
 	port int
 }
@@ -246,7 +247,7 @@ func (r *rig) start(dataDir string, port int, settings ...string) *server {
 		args = append(args, "-c", setting)
 	}
 	command := postgres.Command{Path: filepath.Join(postgrestest.BinDir(r, "15"), "postgres"), Args: args, Env: os.Environ()}
-	s := &server{Server: postgrestest.Start(r, command), r: r, port: port}
+	s := &server{Server: pgtest.Start(r, command), r: r, port: port}
 	r.await("the server accepts connections", func() bool {
 		select {
 		case <-s.Exited():

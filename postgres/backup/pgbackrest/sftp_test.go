@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -36,7 +37,7 @@ server.wait()
 func newSFTPRig(t *testing.T) *rig {
 	program, sshd := os.Getenv("PGREGENT_PGBACKREST"), os.Getenv("PGREGENT_SSHD")
 	if program == "" || sshd == "" {
-		postgrestest.SkipOrFail(t, "the newest pgBackRest or sshd not found: run .ci/deps all")
+		pgtest.SkipOrFail(t, "the newest pgBackRest or sshd not found: run .ci/deps all")
 	}
 	r := newRig(t, program, nil)
 	file := func(name string) string { return filepath.Join(r.base, name) }

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // StandbyConfig configures backups that read their files from a standby, through pgBackRest's TLS server. Both members need the

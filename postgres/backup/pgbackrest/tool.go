@@ -14,9 +14,10 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
 )
 
 // Config holds what is local to a member.
@@ -106,7 +107,7 @@ func (t *Tool) Install(ctx context.Context, at backup.Location) (backup.Commands
 	return backup.Commands{
 		Archive: scriptCommand(t.cfg.Dir, "push", t.cfg.DataDir) + ` "%p"`,
 		Restore: scriptCommand(t.cfg.Dir, "get", t.cfg.DataDir) + ` %f "%p"`,
-		Clone: backup.Method{Name: "pgbackrest",
+		Clone: postgres.Method{Name: "pgbackrest",
 			Section: map[string]any{"stanza": stanza, "config": filepath.Join(t.cfg.Dir, configName), "managed": true}},
 	}, nil
 }

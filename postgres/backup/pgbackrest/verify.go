@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 )
 
 // Verify implements backup.Repository.

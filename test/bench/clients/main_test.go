@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 	switch {
 	case flag.Lookup("test.bench").Value.String() == "":
 		os.Exit(m.Run())
-	case postgrestest.IsPrivilegedRun():
+	case pgtest.IsPrivilegedRun():
 		code := rig.WithPrograms(func() int { return postgrestest.Main(m) })
 		if missedTarget {
 			code = 1

@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // useNewestPgBackRest gives the members that start afterward the newest pgBackRest instead of the system's.
@@ -20,7 +20,7 @@ func useNewestPgBackRest(t *testing.T) {
 	t.Helper()
 	newest := os.Getenv("PGREGENT_PGBACKREST")
 	if newest == "" {
-		postgrestest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
+		pgtest.SkipOrFail(t, "pgBackRest not found: run .ci/deps all")
 	}
 	bin := t.TempDir()
 	require.NoError(t, os.Symlink(newest, filepath.Join(bin, "pgbackrest")))

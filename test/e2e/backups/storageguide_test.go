@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/testing/testserver/azureserver"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -77,7 +78,7 @@ func TestAzureGuide(t *testing.T) {
 func TestSFTPGuide(t *testing.T) {
 	sshd := os.Getenv("PGREGENT_SSHD")
 	if sshd == "" {
-		postgrestest.SkipOrFail(t, "sshd not found: run .ci/deps all")
+		pgtest.SkipOrFail(t, "sshd not found: run .ci/deps all")
 	}
 	useNewestPgBackRest(t)
 	dir, port := t.TempDir(), strconv.Itoa(postgrestest.FreePort(t))

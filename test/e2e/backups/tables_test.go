@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
@@ -163,7 +164,7 @@ func (r *tableRig) restore(t *testing.T, tables ...string) string {
 const countStandIns = "SELECT count(*) FROM pg_roles WHERE rolname LIKE 'pgregent_load%'"
 
 func forTableVersions(t *testing.T, test func(*testing.T, *tableRig)) {
-	for _, major := range postgrestest.Versions() {
+	for _, major := range pgtest.Versions() {
 		t.Run("pg"+major, func(t *testing.T) {
 			if major != "15" { // Debian 12's pgBackRest does not know later versions.
 				t.Setenv("PATH", filepath.Dir(cmp.Or(os.Getenv("PGREGENT_PGBACKREST"), "/usr/bin/pgbackrest"))+":"+os.Getenv("PATH"))

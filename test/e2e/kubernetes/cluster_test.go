@@ -17,7 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 const root = "../../../"
@@ -39,7 +39,7 @@ type pod struct{ name, node, ip, containerID string }
 func newCluster(t *testing.T) cluster {
 	t.Helper()
 	if os.Getenv("PGREGENT_LAB") == "" {
-		postgrestest.SkipOrFail(t, "no Kubernetes nodes: run make test-all PARTS=kubernetes")
+		pgtest.SkipOrFail(t, "no Kubernetes nodes: run make test-all PARTS=kubernetes")
 	}
 	c := cluster{t, "test-" + strings.ToLower(rand.Text()[:6])}
 	c.kubectl("create", "namespace", c.namespace)

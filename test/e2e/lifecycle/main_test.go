@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -14,8 +15,8 @@ import (
 func TestMain(m *testing.M) {
 	os.Exit(rig.WithEmbeddedEtcd(".", func() int {
 		if os.Geteuid() == 0 {
-			asInSystemdUnit := postgrestest.Privileges{Network: true, Caps: []uintptr{unix.CAP_SYS_NICE}}
-			if code := postgrestest.MainPrivileged(m, asInSystemdUnit); code != 0 {
+			asInSystemdUnit := pgtest.Privileges{Network: true, Caps: []uintptr{unix.CAP_SYS_NICE}}
+			if code := pgtest.MainPrivileged(m, asInSystemdUnit); code != 0 {
 				return code
 			}
 		}

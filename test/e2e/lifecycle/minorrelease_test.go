@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -52,7 +52,7 @@ func installRelease(t *testing.T, m *initrig.Member, releaseBinDir string) (binD
 func TestMinorReleaseGuide(t *testing.T) {
 	older, newer := os.Getenv("PGREGENT_PG15_OLDER"), os.Getenv("PGREGENT_PG15_NEWER")
 	if older == "" || newer == "" {
-		postgrestest.SkipOrFail(t, "two minor releases are needed: set PGREGENT_PG15_OLDER and PGREGENT_PG15_NEWER")
+		pgtest.SkipOrFail(t, "two minor releases are needed: set PGREGENT_PG15_OLDER and PGREGENT_PG15_NEWER")
 	}
 	g := &guide{Cluster: initrig.New(t), t: t, page: "rolling-restart.md", machines: map[string]*initrig.Member{}}
 	for _, name := range []string{"pg1", "pg2", "pg3"} {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -209,7 +209,7 @@ func ownDisk(t *testing.T, o *rig.Options) {
 	t.Helper()
 	disk := os.Getenv(diskEnv)
 	if disk == "" {
-		postgrestest.SkipOrFail(t, "a loop device: start the tests as root")
+		pgtest.SkipOrFail(t, "a loop device: start the tests as root")
 	}
 	dir, err := os.MkdirTemp(disk, "node")
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -35,6 +35,6 @@ func TestMain(m *testing.M) {
 			return 2
 		}
 		defer p.undo()
-		return postgrestest.MainWith(m, p.passCapabilities)
+		return pgtest.MainWith(m, p.passCapabilities)
 	}))
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // Environment variables that name the resources prepared by root. A variable is empty if its resource is unavailable.
@@ -41,7 +41,7 @@ func prepare() (*privileges, error) {
 	p := &privileges{}
 	if os.Geteuid() != 0 {
 		if os.Getenv(netEnv) != "" {
-			return p, postgrestest.LoopbackUp()
+			return p, pgtest.LoopbackUp()
 		}
 		return p, nil
 	}

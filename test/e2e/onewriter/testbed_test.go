@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -126,7 +126,7 @@ func (f variant) options(t *testing.T) rig.Options {
 	}
 	group := os.Getenv(nodesEnv)
 	if group == "" {
-		postgrestest.SkipOrFail(t, "a delegated cgroup: start the tests as root, where cgroup2 is mounted")
+		pgtest.SkipOrFail(t, "a delegated cgroup: start the tests as root, where cgroup2 is mounted")
 	}
 	dir, err := os.Open(group)
 	require.NoError(t, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -91,7 +92,7 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 	t.Helper()
 	program := os.Getenv("PGREGENT_PGBOUNCER")
 	if program == "" {
-		postgrestest.SkipOrFail(t, "PgBouncer (.ci/deps installs it)")
+		pgtest.SkipOrFail(t, "PgBouncer (.ci/deps installs it)")
 	}
 	port, dir := postgrestest.FreePort(t), t.TempDir()
 	users := filepath.Join(dir, "users")

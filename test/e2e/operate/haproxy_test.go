@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -31,7 +32,7 @@ func startBalancer(t *testing.T, c *rig.Cluster) *balancer {
 	program, err := exec.LookPath("haproxy")
 	if err != nil {
 		if program = "/usr/sbin/haproxy"; !exists(program) {
-			postgrestest.SkipOrFail(t, "HAProxy (.ci/deps installs it)")
+			pgtest.SkipOrFail(t, "HAProxy (.ci/deps installs it)")
 		}
 	}
 	b := &balancer{t: t, primary: postgrestest.FreePort(t), replicas: postgrestest.FreePort(t)}

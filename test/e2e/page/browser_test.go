@@ -21,7 +21,7 @@ import (
 	public "github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/rest"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 var shots = flag.String("shots", "", "directory for screenshots; must be writable by the user postgres")
@@ -71,7 +71,7 @@ type tab struct {
 func startBrowser(t *testing.T) tab {
 	program := os.Getenv("PGREGENT_CHROMIUM")
 	if program == "" {
-		postgrestest.SkipOrFail(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
+		pgtest.SkipOrFail(t, "Chromium is not installed: set PGREGENT_CHROMIUM to its path")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]),
 		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.NoSandbox, chromedp.WSURLReadTimeout(2*time.Minute))...)

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // Net simulates a wide-area network: one Namespace per site, connected by links with latency. The test process
@@ -82,7 +82,7 @@ func (n *Net) close() {
 
 func newNamespace(i int) (*Namespace, error) {
 	if i > 0 {
-		if err := errors.Join(unix.Unshare(unix.CLONE_NEWNET), postgrestest.LoopbackUp()); err != nil {
+		if err := errors.Join(unix.Unshare(unix.CLONE_NEWNET), pgtest.LoopbackUp()); err != nil {
 			return nil, err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // commandTimeout is the timeout for a CLI command.
@@ -28,7 +28,7 @@ func PatroniPath(t testing.TB, name string) string {
 	cache := os.Getenv("PGREGENT_CACHE")
 	path := filepath.Join(cache, "bin", name)
 	if _, err := os.Stat(path); cache == "" || err != nil {
-		postgrestest.SkipOrFail(t, "Patroni: PGREGENT_CACHE/bin/"+name+" (.ci/deps installs it)")
+		pgtest.SkipOrFail(t, "Patroni: PGREGENT_CACHE/bin/"+name+" (.ci/deps installs it)")
 	}
 	return path
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 // SwitchAddress is the address of the test process on the switch.
@@ -30,7 +30,7 @@ func NewSwitch(t testing.TB, machines int) []*Namespace {
 		p := &Namespace{number: i, bridgePort: fmt.Sprintf("port%d", i)}
 		var err error
 		onDedicatedThread(func() {
-			if err = errors.Join(unix.Unshare(unix.CLONE_NEWNET), postgrestest.LoopbackUp()); err == nil {
+			if err = errors.Join(unix.Unshare(unix.CLONE_NEWNET), pgtest.LoopbackUp()); err == nil {
 				p.namespace, err = os.Open("/proc/thread-self/ns/net")
 			}
 		})
@@ -118,7 +118,7 @@ func MainWithMachines(m *testing.M) int {
 			fmt.Fprintln(os.Stderr, "e2e: no mount namespace; skipping the privileged tests:", err)
 			return
 		}
-		code = postgrestest.MainPrivileged(m, postgrestest.Privileges{Network: true,
+		code = pgtest.MainPrivileged(m, pgtest.Privileges{Network: true,
 			Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE, unix.CAP_SYS_NICE}})
 	})
 	return code

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -49,7 +50,7 @@ type Server struct {
 func New(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_PGBOUNCER") == "" {
-		postgrestest.SkipOrFail(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
+		pgtest.SkipOrFail(t, "PgBouncer not found: run make deps or set PGREGENT_PGBOUNCER")
 	}
 	s := &Server{Port: postgrestest.FreePort(t), User: "postgres", t: t, dir: t.TempDir()}
 	t.Cleanup(s.Kill)

@@ -19,7 +19,6 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -122,7 +121,7 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 	if !a.listingInProgress.CompareAndSwap(false, true) {
 		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
-	first, ok := op.RunOrAbandon(ctx, func() wal.LSN {
+	first, ok := fsutil.RunOrAbandon(ctx, func() wal.LSN {
 		defer a.listingInProgress.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
@@ -177,7 +176,7 @@ func (a *Archiver) skipRejectedFile(ctx context.Context, file string) {
 
 // ArchiveInheritedWAL implements local.Server.ArchiveInheritedWAL, which documents it.
 func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	defer op.WrapError(&err, "archive WAL of previous primaries")
+	defer fsutil.WrapError(&err, "archive WAL of previous primaries")
 	c, err := datadir.ReadFullControl(a.dir.Path)
 	if err != nil {
 		return nil, err
@@ -406,7 +405,7 @@ func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control
 // With archiving on, a shutdown switches to a new segment before it writes its checkpoint. That segment is not archived. It
 // holds no data, and the primary would continue it if the restore is abandoned, and could then never archive it.
 func (a *Archiver) ArchiveLastWAL(ctx context.Context) (end wal.LSN, err error) {
-	defer op.WrapError(&err, "archive the last WAL")
+	defer fsutil.WrapError(&err, "archive the last WAL")
 	c, err := datadir.ReadControl(a.dir.Path)
 	if err != nil {
 		return 0, err

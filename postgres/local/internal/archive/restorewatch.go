@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
@@ -135,7 +134,7 @@ func startPolling(ctx context.Context, poll func()) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var poller sync.WaitGroup
 	poller.Go(func() {
-		for op.Sleep(ctx, restorePollInterval) == nil {
+		for osproc.Sleep(ctx, restorePollInterval) == nil {
 			poll()
 		}
 	})

@@ -10,12 +10,11 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // AbandonCluster implements local.Server.AbandonCluster, which documents it.
 func (b *Bootstrapper) AbandonCluster(ctx context.Context) (kept string, err error) {
-	defer op.WrapError(&err, "abandon cluster")
+	defer fsutil.WrapError(&err, "abandon cluster")
 	if err := b.dir.CheckStopped(); err != nil {
 		return "", err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/settings"
@@ -60,7 +59,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Initdb implements local.Server.Initdb, which documents it.
 func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
-	defer op.WrapError(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
+	defer fsutil.WrapError(&err, cmp.Or(b.cfg.Bootstrap.Name, "initdb"))
 	if err := b.cloner.KillScriptProcesses(); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -44,7 +44,7 @@ func (b LostClusterRestorer) CheckLostCluster(ctx context.Context, l feature.Los
 // RestoreLostCluster implements feature.LostClusterRestorer.
 func (b LostClusterRestorer) RestoreLostCluster(ctx context.Context, l feature.LostCluster,
 	progress func(postgres.Progress)) (result feature.RestoredCluster, err error) {
-	defer op.WrapError(&err, "restore backup "+l.Recovery.Backup.Label)
+	defer fsutil.WrapError(&err, "restore backup "+l.Recovery.Backup.Label)
 	if err := b.checkSafeToInitdb(); err != nil {
 		return result, err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -15,7 +15,7 @@ import (
 
 // PrepareCluster implements local.Server.PrepareCluster, which documents it.
 func (b *Bootstrapper) PrepareCluster(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "prepare cluster")
+	defer fsutil.WrapError(&err, "prepare cluster")
 	conn, err := b.client.ConnectLocal(ctx, pgclient.PasswordHidingSettings())
 	if err != nil {
 		return err

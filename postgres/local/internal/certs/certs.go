@@ -5,8 +5,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"os"
@@ -15,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -219,7 +218,7 @@ func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
 		}
 	}
 	hash.Sum(state.digest[:0])
-	state.expiresAt, _ = EarliestExpiry(cert)
+	state.expiresAt, _ = localconfig.EarliestExpiry(cert)
 	return state
 }
 
@@ -246,16 +245,4 @@ func checkKeyPair(cert, key []byte, keyInfo os.FileInfo) error {
 
 func ownedByRoot(info os.FileInfo) bool {
 	return fsutil.OwnerOf(info) == 0
-}
-
-// EarliestExpiry returns the earliest expiry among the certificates in pemData, or false if there is none.
-func EarliestExpiry(pemData []byte) (expiry time.Time, ok bool) {
-	for block, rest := pem.Decode(pemData); block != nil; block, rest = pem.Decode(rest) {
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err == nil && (!ok || cert.NotAfter.Before(expiry)) {
-			expiry = cert.NotAfter
-			ok = true
-		}
-	}
-	return expiry, ok
 }

@@ -16,11 +16,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgwal"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -66,7 +66,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Clone implements local.Server.Clone, which documents it.
 func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer op.WrapError(&err, "clone from "+cmp.Or(from.Name, "a backup"))
+	defer fsutil.WrapError(&err, "clone from "+cmp.Or(from.Name, "a backup"))
 	if err := cl.dir.CheckStopped(); err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (cl *Cloner) Clone(ctx context.Context, from postgres.Source, progress func
 // cloneMethodsFor returns the methods that apply to a source.
 func cloneMethodsFor(from postgres.Source) []postgres.Method {
 	if from.Host == "" {
-		return postgres.NoLeaderMethods(from.Methods)
+		return pgsettings.NoLeaderMethods(from.Methods)
 	}
 	if len(from.Methods) == 0 {
 		return postgres.Methods{}.Named(nil)

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )

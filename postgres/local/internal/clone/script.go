@@ -12,10 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -93,22 +92,9 @@ func (cl *Cloner) cloneWithScript(ctx context.Context, m postgres.Method, from p
 	return atomicfile.Sync(filepath.Dir(cl.dir.Path))
 }
 
-// ValidateMethod validates the configuration of a method without running it.
-func ValidateMethod(m postgres.Method) error {
-	if m.Command() != "" {
-		if words, err := cmdline.Split(m.Command()); err != nil || len(words) == 0 {
-			return errors.New("command is empty or has an unterminated quote")
-		}
-	} else if m.Name == "pgbackrest" {
-		_, err := backrest.ParseMethod(m, nil)
-		return err
-	}
-	return nil
-}
-
 // checkScript checks that a script can be run on this data directory.
 func (cl *Cloner) checkScript(m postgres.Method) error {
-	if err := ValidateMethod(m); err != nil {
+	if err := localconfig.ValidateMethod(m); err != nil {
 		return err
 	}
 	if empty, err := fsutil.IsEmptyDir(cl.dir.Path); err != nil || empty || m.HasFlag("keep_data") {

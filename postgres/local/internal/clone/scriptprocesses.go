@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -51,7 +50,7 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 	defer cancel()
 	_ = osproc.Kill(pid, syscall.SIGINT) // it may have exited
 	for cl.dir.MayBeRunning() {
-		if err := op.Sleep(ctx, 50*time.Millisecond); err != nil {
+		if err := osproc.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return true, fmt.Errorf("stop the server that the script left running (PID %d): %w", pid, err)
 		}
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -274,7 +273,7 @@ func (c *Copier) describe(in *instance) feature.Copy {
 
 // RemoveCopy implements feature.Copier. It also interrupts the creation or the use of the copy.
 func (c *Copier) RemoveCopy(ctx context.Context, id string) (err error) {
-	defer op.WrapError(&err, "remove copy "+id)
+	defer fsutil.WrapError(&err, "remove copy "+id)
 	in := c.find(id)
 	if in == nil {
 		return nil

@@ -17,7 +17,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 )
@@ -25,7 +24,7 @@ import (
 // CreateCopy implements feature.Copier.
 func (c *Copier) CreateCopy(ctx context.Context, id string, purpose feature.CopyPurpose, repo backup.Repository, r backup.Recovery,
 	progress func(string)) (created feature.Copy, err error) {
-	defer op.WrapError(&err, "restore backup "+r.Backup.Label)
+	defer fsutil.WrapError(&err, "restore backup "+r.Backup.Label)
 	if !slices.Contains([]feature.CopyPurpose{feature.PurposeTest, feature.PurposeInspect, feature.PurposeReplace}, purpose) {
 		return feature.Copy{}, fmt.Errorf("unknown purpose %q", purpose)
 	}

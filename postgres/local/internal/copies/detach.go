@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -34,7 +34,7 @@ type Detached struct {
 // Detach stops a copy of feature.PurposeReplace for good, and returns its directories. It can be repeated, also by a
 // later process.
 func (c *Copier) Detach(ctx context.Context, id string) (d Detached, err error) {
-	defer op.WrapError(&err, "detach copy "+id)
+	defer fsutil.WrapError(&err, "detach copy "+id)
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		if in.record.Purpose != feature.PurposeReplace {
 			return errors.New("the copy is not laid out to replace the data directory")

@@ -11,14 +11,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // DumpTables implements feature.Copier. Neither pg_dump nor the queries that plan the dump run a user's code: they read the
 // catalogs, and tables only with COPY. Even planning a SELECT would evaluate the constants in a table's index expressions.
 func (c *Copier) DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) (err error) {
-	defer op.WrapError(&err, "dump tables of copy "+id)
+	defer fsutil.WrapError(&err, "dump tables of copy "+id)
 	database = cmp.Or(database, c.cfg.Database)
 	var s *server
 	var dir string

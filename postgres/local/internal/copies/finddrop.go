@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
@@ -22,7 +22,7 @@ import (
 // table without partitions, which has no files and no rows.
 func (c *Copier) FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, name string,
 	progress func(string)) (drop feature.Drop, err error) {
-	defer op.WrapError(&err, "find the drop of "+name)
+	defer fsutil.WrapError(&err, "find the drop of "+name)
 	mayBeDatabase := database == "" || database == name
 	database = cmp.Or(database, "postgres")
 	err = c.withNew(ctx, "search-"+rand.Text(), func(ctx context.Context, in *instance) (keep bool, err error) {

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
@@ -32,7 +32,7 @@ type fork struct {
 
 // ForkReplacement implements feature.Replacer.
 func (c *Copier) ForkReplacement(ctx context.Context, id string, to wal.Timeline, promotionID string) (_ []byte, err error) {
-	defer op.WrapError(&err, "promote copy "+id)
+	defer fsutil.WrapError(&err, "promote copy "+id)
 	var encoded bytes.Buffer
 	err = c.moveToNewTimeline(ctx, id, func(ctx context.Context, in *instance) error { return c.promote(ctx, in, to, promotionID) })
 	if err != nil {
@@ -51,7 +51,7 @@ func (c *Copier) ForkReplacement(ctx context.Context, id string, to wal.Timeline
 
 // JoinReplacement implements feature.Replacer.
 func (c *Copier) JoinReplacement(ctx context.Context, id string, encoded []byte) (err error) {
-	defer op.WrapError(&err, "replay the new timeline in copy "+id)
+	defer fsutil.WrapError(&err, "replay the new timeline in copy "+id)
 	var f fork
 	decompressor, err := gzip.NewReader(bytes.NewReader(encoded))
 	if err == nil {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
@@ -23,7 +23,7 @@ import (
 // CurrentBranch implements feature.Copier. It reads files, so the server need not be running. A standby's branch ends in the
 // newest timeline that it has received.
 func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
-	defer op.WrapError(&err, "determine the current branch")
+	defer fsutil.WrapError(&err, "determine the current branch")
 	control, err := datadir.ReadFullControl(c.dir.Path)
 	if err != nil {
 		return backup.Branch{}, err
@@ -65,7 +65,7 @@ const (
 // MarkWAL implements feature.Copier. The position follows the commit in the segment that is completed, and the time precedes
 // that in the commit record by some microseconds. The commit does not wait for standbys.
 func (c *Copier) MarkWAL(ctx context.Context) (_ wal.Position, _ time.Time, err error) {
-	defer op.WrapError(&err, "mark the WAL")
+	defer fsutil.WrapError(&err, "mark the WAL")
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
 	conn, err := c.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))

@@ -16,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -92,7 +91,7 @@ func checkSwappable(dataDir string) error {
 // InstallReplacement implements feature.Replacer. It swaps the contents of the directories, which works for mount points too.
 // The old data moves into the directories of the copy, and is removed with them.
 func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) {
-	defer op.WrapError(&err, "install copy "+id)
+	defer fsutil.WrapError(&err, "install copy "+id)
 	return c.withComplete(ctx, id, func(_ context.Context, in *instance) error {
 		saved := in.replacement.Load()
 		if saved == nil || saved.Phase == feature.ReplacementStaged {

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -20,7 +20,7 @@ import (
 // ScanWAL implements feature.Copier. It keeps only a few segments at a time, in the directory of a copy that has no server.
 func (c *Copier) ScanWAL(ctx context.Context, repo backup.Repository, b backup.Branch, major int, from, to wal.LSN,
 	yield func(feature.WALRecord) bool) (err error) {
-	defer op.WrapError(&err, "scan the archived WAL")
+	defer fsutil.WrapError(&err, "scan the archived WAL")
 	if from >= to {
 		return nil
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -30,7 +29,7 @@ const (
 
 // VerifyCopy implements feature.Copier.
 func (c *Copier) VerifyCopy(ctx context.Context, id string, q backup.Query) (findings []string, err error) {
-	defer op.WrapError(&err, "verify copy "+id)
+	defer fsutil.WrapError(&err, "verify copy "+id)
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
 		if in.record.Purpose != feature.PurposeTest {
 			return errors.New("only the copy of a restore test can be verified")

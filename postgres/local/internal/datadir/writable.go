@@ -10,8 +10,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -149,7 +149,7 @@ func (d *Dir) PermissionRemedy(found ...UnwritablePath) string {
 		if recursive {
 			path = d.topLevelDirOf(path)
 		}
-		word := shell.Quote(path)
+		word := osproc.ShellQuote(path)
 		if path != "" && u.Err == first.Err && !slices.Contains(quoted, word) {
 			quoted = append(quoted, word)
 		}

@@ -1,9 +1,11 @@
-// Package fsutil provides file system operations other than those of package atomicfile. It knows nothing of
-// PostgreSQL.
+// Package fsutil provides file system operations other than those of package atomicfile, a wait for them that can
+// be abandoned, and the prefixes of errors. It knows nothing of PostgreSQL.
 package fsutil
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -113,4 +115,23 @@ func SameFile(a, b string) bool {
 	one, err1 := os.Stat(a)
 	other, err2 := os.Stat(b)
 	return err1 == nil && err2 == nil && os.SameFile(one, other)
+}
+
+// RunOrAbandon runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
+func RunOrAbandon[T any](ctx context.Context, read func() T) (found T, ok bool) {
+	done := make(chan T, 1)
+	go func() { done <- read() }()
+	select {
+	case found = <-done:
+		return found, true
+	case <-ctx.Done():
+		return found, false
+	}
+}
+
+// WrapError prefixes a non-nil *err with the name of the operation. Call it with defer.
+func WrapError(err *error, what string) {
+	if *err != nil {
+		*err = fmt.Errorf("local: %s: %w", what, *err)
+	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/pg/pgenv"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/postgres"
@@ -184,7 +185,7 @@ func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
 // LocalAddress returns the address of the local server. It prefers postmaster.pid, because the running server may still
 // use the port of an older configuration. Without a usable Unix socket, it returns the TCP address, as Patroni does.
 func (cl *Client) LocalAddress(unixSocket bool) (host string, port int) {
-	host, port = LocalHost(cl.cfg.ListenHosts), cl.cfg.Port
+	host, port = localconfig.LocalHost(cl.cfg.ListenHosts), cl.cfg.Port
 	data, err := os.ReadFile(cl.dir.Join("postmaster.pid"))
 	lines := strings.Split(string(data), "\n")
 	if err == nil && len(lines) > 4 {
@@ -238,16 +239,4 @@ func (cl *Client) ClassifyError(err error) error {
 		return fmt.Errorf("%w: %w", postgres.ErrStarting, err)
 	}
 	return err
-}
-
-// LocalHost returns the host for TCP connections to the local server. As in Patroni, that is localhost if the server
-// listens there, and otherwise the first address.
-func LocalHost(hosts []string) string {
-	for _, h := range hosts {
-		switch strings.ToLower(h) {
-		case "*", "localhost", "0.0.0.0", "127.0.0.1":
-			return "localhost"
-		}
-	}
-	return hosts[0]
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
@@ -36,7 +36,7 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	go func() {
-		for op.Sleep(ctx, deadlockPollInterval) == nil {
+		for osproc.Sleep(ctx, deadlockPollInterval) == nil {
 			cl.terminateDeadlockedLogins(ctx)
 		}
 	}()
@@ -49,7 +49,7 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 			return conn, err
 		}
 		// Let the startup process wake up and take its lock first. An immediate login could block it again.
-		if err := op.Sleep(ctx, replayWakeInterval); err != nil {
+		if err := osproc.Sleep(ctx, replayWakeInterval); err != nil {
 			return nil, err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // A statement on a standby keeps its snapshot while it waits for a lock, and WAL replay may have to wait for that snapshot. The
@@ -58,7 +58,7 @@ func retryOnReplayConflict(ctx context.Context, conn *pgconn.PgConn, statement f
 		}
 		isUsable := !conn.IsClosed() && conn.TxStatus() == 'I'
 		hasTime := patience == 0 || time.Since(start)+attemptBackoff+attemptLockTimeout < patience
-		if !isUsable || !hasTime || op.Sleep(ctx, attemptBackoff) != nil {
+		if !isUsable || !hasTime || osproc.Sleep(ctx, attemptBackoff) != nil {
 			return err
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -36,7 +35,7 @@ type divergenceReport struct {
 
 // PreserveDiverged implements local.Server.PreserveDivergedWAL, which documents it.
 func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
-	defer op.WrapError(&err, "preserve diverged WAL")
+	defer fsutil.WrapError(&err, "preserve diverged WAL")
 	loss = postgres.DivergedWAL{Fork: fork, End: end}
 	if end.LSN <= fork.LSN {
 		return loss, nil

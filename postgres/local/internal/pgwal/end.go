@@ -14,7 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -55,7 +55,7 @@ func (w *Files) FindEnd(ctx context.Context) (wal.Position, error) {
 type endScanFunc func(ctx context.Context, c datadir.Control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN, error)
 
 func (w *Files) findEnd(ctx context.Context, scan endScanFunc) (_ wal.Position, err error) {
-	defer op.WrapError(&err, "find the end of WAL")
+	defer fsutil.WrapError(&err, "find the end of WAL")
 	if err := w.dir.CheckStopped(); err != nil {
 		return wal.Position{}, err
 	}

@@ -10,13 +10,12 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // FlushedWALEnd implements local.Server.FlushedWALEnd, which documents it.
 func (w *Files) FlushedWALEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
-	defer op.WrapError(&err, "find the end of flushed WAL")
+	defer fsutil.WrapError(&err, "find the end of flushed WAL")
 	c, err := datadir.ReadFullControl(w.dir.Path)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -63,7 +63,7 @@ func awaitReplay(ctx context.Context, conn *pgconn.PgConn, goal wal.LSN, deadlin
 		case time.Since(advancedAt) > replayStallTimeout:
 			return fmt.Errorf("WAL replay is paused, delayed or blocked at %v", replayed)
 		}
-		if err := op.Sleep(ctx, replayPollInterval); err != nil {
+		if err := osproc.Sleep(ctx, replayPollInterval); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func awaitReplay(ctx context.Context, conn *pgconn.PgConn, goal wal.LSN, deadlin
 // server and cannot be divided. Every maxReplayDelay until ctx ends, it calls cancel if replay is waiting for a
 // snapshot.
 func (w *Warmer) cancelIfReplayWaits(ctx context.Context, cancel context.CancelCauseFunc) {
-	if op.Sleep(ctx, maxReplayDelay) != nil {
+	if osproc.Sleep(ctx, maxReplayDelay) != nil {
 		return
 	}
 	const sql = `SELECT count(*) FROM pg_stat_activity
@@ -85,7 +85,7 @@ func (w *Warmer) cancelIfReplayWaits(ctx context.Context, cancel context.CancelC
 		if waiting, err = queryInt(ctx, conn, sql); waiting > 0 {
 			err = errors.New("a prewarming statement was canceled because WAL replay was waiting")
 		} else if err == nil {
-			err = op.Sleep(ctx, maxReplayDelay)
+			err = osproc.Sleep(ctx, maxReplayDelay)
 		}
 	}
 	cancel(err)

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -97,7 +97,7 @@ func (w *Warmer) loadExtents(ctx context.Context, conn *pgconn.PgConn, extents [
 		fitting := countPages(batch) * int64(batchDuration) / int64(took+1)
 		batchPages = max(minBatchPages, min(fitting, 2*batchPages, maxBatchPages))
 		if throttled {
-			if err := op.Sleep(ctx, throttleFactor*took); err != nil {
+			if err := osproc.Sleep(ctx, throttleFactor*took); err != nil {
 				return err
 			}
 		}

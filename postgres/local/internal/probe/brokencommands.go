@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
@@ -24,7 +24,7 @@ func (m *monitor) findBrokenCommands(ctx context.Context, commands map[string]st
 		// An earlier call still hangs in the file system. Each further call would block another thread.
 		return nil, errArchiveHangs
 	}
-	broken, ok := op.RunOrAbandon(ctx, func() (broken []feature.BrokenCommand) {
+	broken, ok := fsutil.RunOrAbandon(ctx, func() (broken []feature.BrokenCommand) {
 		defer m.examiningCommands.Unlock()
 		for _, setting := range slices.Sorted(maps.Keys(commands)) {
 			command := timelines.UnwrapCommand(commands[setting])

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // unverifiedChecksumFailure returns when the server last read a damaged page, or zero if all files have been verified
@@ -12,7 +12,7 @@ import (
 func (m *monitor) unverifiedChecksumFailure(ctx context.Context, counted time.Time) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // A hung log disk must leave time for the rest of the sample.
 	defer cancel()
-	failedAt, _ := op.RunOrAbandon(ctx, m.ServerLog.ChecksumFailedAt)
+	failedAt, _ := fsutil.RunOrAbandon(ctx, m.ServerLog.ChecksumFailedAt)
 	if counted.After(failedAt) {
 		failedAt = counted
 	}

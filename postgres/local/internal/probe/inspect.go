@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -38,7 +38,7 @@ const inspectSQL = `SELECT json_build_object(` + installedVersionsSQL + `,
 
 // Inspect implements feature.Inspector.
 func (m *monitor) Inspect(ctx context.Context) (inspection feature.Inspection, err error) {
-	defer op.WrapError(&err, "inspect")
+	defer fsutil.WrapError(&err, "inspect")
 	// Set statement_timeout, so that the server cancels the query even if this client has given up and disconnected.
 	conn, err := m.Client.ConnectLocal(ctx, map[string]string{"statement_timeout": "10s"})
 	if err != nil {

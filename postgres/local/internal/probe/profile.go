@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -99,7 +99,7 @@ func sessionSettingsForProfile() map[string]string {
 
 // Profile implements feature.Profiler. Only a standby looks inside its databases.
 func (m *monitor) Profile(ctx context.Context) (_ feature.Profile, err error) {
-	defer op.WrapError(&err, "profile")
+	defer fsutil.WrapError(&err, "profile")
 	conn, err := m.Client.ConnectLocal(ctx, sessionSettingsForProfile())
 	if err != nil {
 		return feature.Profile{}, err

@@ -16,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -52,7 +51,7 @@ func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalo
 			directories = append(directories, name)
 		}
 	}
-	found, ok := op.RunOrAbandon(ctx, func() []datadir.UnwritablePath { return dir.FindUnwritablePaths(directories, c.LogDir) })
+	found, ok := fsutil.RunOrAbandon(ctx, func() []datadir.UnwritablePath { return dir.FindUnwritablePaths(directories, c.LogDir) })
 	switch {
 	case !ok:
 		return queryFailedResult(feature.ProbePermissions, database{}, ctx.Err())
@@ -117,7 +116,7 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 		missing string
 		err     error
 	}
-	r, ok := op.RunOrAbandon(ctx, func() result {
+	r, ok := fsutil.RunOrAbandon(ctx, func() result {
 		missing, err := describeMissingRecoveryFile(dir, c.WALEnd)
 		return result{missing, err}
 	})
@@ -137,7 +136,7 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 // checkSuspendedProcesses reports a process of the server that a signal or a debugger has suspended. A standby without
 // its startup process, for example, keeps acknowledging commits and cannot be promoted.
 func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) feature.ProbeResult {
-	suspended, ok := op.RunOrAbandon(ctx, func() []pgproc.Child {
+	suspended, ok := fsutil.RunOrAbandon(ctx, func() []pgproc.Child {
 		postmaster, err := dir.PostmasterPID()
 		if err != nil {
 			return nil

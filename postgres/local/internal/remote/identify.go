@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -73,7 +73,7 @@ func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (info p
 }
 
 func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
-	defer op.WrapError(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
+	defer fsutil.WrapError(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err != nil {
 		return info, err

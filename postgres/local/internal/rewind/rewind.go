@@ -16,12 +16,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/archive"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -72,7 +72,7 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // Rewind implements local.Server.Rewind, which documents it.
 func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
-	defer op.WrapError(&err, "rewind to "+from.Name)
+	defer fsutil.WrapError(&err, "rewind to "+from.Name)
 	if err := r.dir.CheckStopped(); err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (r *Rewinder) awaitSourceCheckpoint(ctx context.Context, from postgres.Sour
 			asked = true
 			r.log.DebugContext(ctx, "requested a checkpoint on the rewind source", "source", from.Name, "error", err)
 		default:
-			_ = op.Sleep(ctx, 200*time.Millisecond)
+			_ = osproc.Sleep(ctx, 200*time.Millisecond)
 		}
 	}
 }

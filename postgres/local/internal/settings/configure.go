@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/certs"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -134,7 +134,7 @@ type configureCall struct {
 // Configure implements local.Server.Configure, which documents it.
 func (m *Manager) Configure(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (_ postgres.ConfigureResult, err error) {
-	defer op.WrapError(&err, "configure")
+	defer fsutil.WrapError(&err, "configure")
 	if _, err := datadir.ReadMajor(m.dir.Path); err != nil {
 		return postgres.ConfigureResult{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -21,7 +22,7 @@ func (m *Manager) checkHBALockout(p configItems) string {
 	_, configured := p["unix_socket_directories"]
 	hasSocket := pgclient.SocketDir(socketDirs) != "" || !configured
 	var here []netip.Addr // the zero address stands for a Unix socket
-	switch host := pgclient.LocalHost(m.cfg.ListenHosts); {
+	switch host := localconfig.LocalHost(m.cfg.ListenHosts); {
 	case m.cfg.ManageAccounts && !hasSocket:
 		return "unix_socket_directories names no absolute path, but the agent connects through the Unix socket"
 	case m.cfg.ManageAccounts: // withAgentAccess adds the agent's rule.

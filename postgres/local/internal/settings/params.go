@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
@@ -21,7 +22,7 @@ func (m *Manager) serverParameters(settings postgres.Settings, major int) (param
 	for _, name := range slices.Sorted(maps.Keys(settings.Parameters)) {
 		value := settings.Parameters[name]
 		name = strings.ToLower(name)
-		held, isHeld := postgres.ForcedParameter(name)
+		held, isHeld := pgsettings.ForcedParameter(name)
 		switch {
 		case isHeld && value == held.Value: // the command line sets the same value
 		case isHeld:

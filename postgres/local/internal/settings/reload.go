@@ -13,7 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -51,7 +51,7 @@ func (m *Manager) reloadAndCheckLogin(ctx context.Context) (reason string, err e
 		default:
 			return "the agent could no longer log in: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
 		}
-		if err := op.Sleep(ctx, reloadPollInterval); err != nil {
+		if err := osproc.Sleep(ctx, reloadPollInterval); err != nil {
 			return "", err
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Manager) itemsReadAtStart(ctx context.Context, p configItems) configIte
 
 // Reload implements local.Server.Reload, which documents it.
 func (m *Manager) Reload(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "reload")
+	defer fsutil.WrapError(&err, "reload")
 	if err := ctx.Err(); err != nil {
 		return err
 	}

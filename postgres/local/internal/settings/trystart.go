@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // DryRunAppliedConfig repeats the dry run of the configuration in effect. That passed when it was applied, but a
@@ -24,7 +24,7 @@ func (m *Manager) DryRunAppliedConfig(ctx context.Context) (reason string, err e
 		err    error
 	}
 	// Run in a goroutine, so that DryRunAppliedConfig can return when ctx ends even if the disk hangs.
-	r, ok := op.RunOrAbandon(ctx, func() result {
+	r, ok := fsutil.RunOrAbandon(ctx, func() result {
 		if !m.tryingStart.TryLock() {
 			return result{err: errors.New("an earlier dry run of the configuration has not finished")}
 		}

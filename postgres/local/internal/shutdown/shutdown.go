@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
@@ -46,7 +46,7 @@ func Expedite(ctx context.Context, dataDir string, plan postgres.ShutdownPlan, l
 	e := expediter{dataDir: dataDir, log: log, plan: plan, loggedPIDs: map[int]bool{}}
 	phase, latest := phaseRunning, phaseRunning
 	since := time.Now()
-	for op.Sleep(ctx, pollInterval) == nil {
+	for osproc.Sleep(ctx, pollInterval) == nil {
 		current, children := e.observePhase()
 		if worked := e.checkpointerMadeProgress(children); (worked || current > latest) && plan.OnProgress != nil {
 			plan.OnProgress()

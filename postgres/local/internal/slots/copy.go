@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -188,7 +188,7 @@ func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, fi
 
 // CopyFromLeader implements local.Server.CopySlots, which documents it.
 func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
-	defer op.WrapError(&err, "copy slots")
+	defer fsutil.WrapError(&err, "copy slots")
 	if err := m.dir.CheckStopped(); err != nil {
 		return err
 	}

@@ -16,10 +16,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
-	"github.com/pgregent/pgregent/postgres/internal/shell"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
@@ -53,7 +52,7 @@ var filterTemplate string
 // InstallFilterScript writes FilterScript for a restore_command. followArchive lets the archive supply the history
 // files that pg_wal lacks. A running server needs no reload.
 func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
-	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(shell.Quote(restoreCommand))
+	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(osproc.ShellQuote(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
 	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
 	return err
@@ -64,12 +63,12 @@ const ZeroRestartPointSegment = "000000000000000000000000"
 
 // WrapRestoreCommand returns a restore_command that runs command through FilterScript.
 func WrapRestoreCommand(command string) string {
-	return restorePrefix + shell.Quote(UnwrapCommand(command))
+	return restorePrefix + osproc.ShellQuote(UnwrapCommand(command))
 }
 
 // WrapArchiveCommand returns an archive_command that runs command through FilterScript.
 func WrapArchiveCommand(command string) string {
-	return archivePrefix + shell.Quote(UnwrapCommand(command))
+	return archivePrefix + osproc.ShellQuote(UnwrapCommand(command))
 }
 
 // UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand, and a backrest.StrictRestoreCommand inside the former.

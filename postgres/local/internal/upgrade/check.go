@@ -12,13 +12,12 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // CheckUpgrade implements feature.Upgrader.
 func (u *Upgrader) CheckUpgrade(ctx context.Context, target feature.UpgradeTarget) (result feature.UpgradeCheck, err error) {
-	defer op.WrapError(&err, "check upgrade")
+	defer fsutil.WrapError(&err, "check upgrade")
 	result.FromMajor = u.programs.Major()
 	earlier := u.currentRecord()
 	if earlier.Phase != feature.UpgradeNone && earlier.Phase != feature.UpgradePrepared {

@@ -14,12 +14,11 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // CommitUpgrade implements feature.Upgrader.
 func (u *Upgrader) CommitUpgrade(ctx context.Context, id string) (err error) {
-	defer op.WrapError(&err, "commit upgrade")
+	defer fsutil.WrapError(&err, "commit upgrade")
 	record, err := u.requirePhase(id, feature.UpgradeLinked, feature.UpgradeCommitting, feature.UpgradeCommitted)
 	if err != nil || record.Phase == feature.UpgradeCommitted {
 		return err
@@ -32,7 +31,7 @@ func (u *Upgrader) CommitUpgrade(ctx context.Context, id string) (err error) {
 
 // UpgradeByClone implements feature.Upgrader.
 func (u *Upgrader) UpgradeByClone(ctx context.Context, id string, target feature.UpgradeTarget) (err error) {
-	defer op.WrapError(&err, "upgrade by clone")
+	defer fsutil.WrapError(&err, "upgrade by clone")
 	switch earlier := u.currentRecord(); {
 	case earlier.Phase != feature.UpgradeCommitting && earlier.Phase != feature.UpgradeCommitted:
 	case earlier.ID == id:

@@ -11,9 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
-	"github.com/pgregent/pgregent/postgres/internal/backrest"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
@@ -21,7 +21,7 @@ import (
 
 // RunPostUpgradeMaintenance implements feature.Upgrader. The steps are in the order of their urgency.
 func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
-	defer op.WrapError(&err, "finish upgrade")
+	defer fsutil.WrapError(&err, "finish upgrade")
 	connect := connector(u.connectToRunningServer)
 	var server struct {
 		InRecovery bool     `json:"in_recovery"`

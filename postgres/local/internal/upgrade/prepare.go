@@ -10,12 +10,11 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // PrepareUpgrade implements feature.Upgrader.
 func (u *Upgrader) PrepareUpgrade(ctx context.Context, id string, target feature.UpgradeTarget) (err error) {
-	defer op.WrapError(&err, "prepare upgrade")
+	defer fsutil.WrapError(&err, "prepare upgrade")
 	switch earlier := u.currentRecord(); earlier.Phase {
 	case feature.UpgradeNone, feature.UpgradePrepared:
 		if earlier.ID == id && earlier.ToMajor == target.Major && fsutil.Exists(layoutOf(earlier).oldClusterInfoFile()) {

@@ -13,12 +13,11 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // UpgradePrimary implements feature.Upgrader.
 func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ feature.UpgradeResult, err error) {
-	defer op.WrapError(&err, "upgrade primary")
+	defer fsutil.WrapError(&err, "upgrade primary")
 	record, err := u.requirePhase(id, feature.UpgradePrepared, feature.UpgradeLinked, feature.UpgradeCommitting,
 		feature.UpgradeCommitted)
 	if err != nil || record.Phase != feature.UpgradePrepared {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
@@ -47,7 +46,7 @@ func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
 			}
 			_ = osproc.Kill(pid, signal) // it may have exited
 		}
-		if err := op.Sleep(ctx, 10*pollInterval); err != nil {
+		if err := osproc.Sleep(ctx, 10*pollInterval); err != nil {
 			return fmt.Errorf("the processes %v of the upgrade have not exited: %w", left, err)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -31,7 +31,7 @@ import (
 // when pg_upgrade linked its files. Its own files can therefore take their place. Sizes and checksums of the files
 // prove nothing, because hint bits and empty pages differ.
 func (u *Upgrader) RelinkStandby(ctx context.Context, id string, stream io.Reader) (err error) {
-	defer op.WrapError(&err, "relink standby")
+	defer fsutil.WrapError(&err, "relink standby")
 	record, err := u.requirePhase(id, feature.UpgradePrepared, feature.UpgradeLinked, feature.UpgradeCommitting,
 		feature.UpgradeCommitted)
 	if err != nil || record.Phase != feature.UpgradePrepared {

@@ -9,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 )
 
 // RollBackUpgrade implements feature.Upgrader.
@@ -17,7 +16,7 @@ import (
 // The temporary servers that the upgrade starts with the new version write only to the new cluster's own catalogs,
 // never to a linked file, so the old cluster is intact until the commit.
 func (u *Upgrader) RollBackUpgrade(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "roll back upgrade")
+	defer fsutil.WrapError(&err, "roll back upgrade")
 	record := u.currentRecord()
 	l := layoutOf(record)
 	switch record.Phase {
@@ -86,7 +85,7 @@ func (u *Upgrader) removeLeftovers(ctx context.Context) error {
 
 // RemoveOldVersion implements feature.Upgrader.RemoveOldVersion.
 func (u *Upgrader) RemoveOldVersion(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "remove old version")
+	defer fsutil.WrapError(&err, "remove old version")
 	record := u.currentRecord()
 	if record.Phase == feature.UpgradeNone {
 		return u.removeLeftovers(ctx)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -51,7 +51,7 @@ func mayHaveLogicalSlots(dataDir string) bool {
 // DrainSlots implements feature.Upgrader. It also remembers the confirmed positions, which a server before version 17
 // does not save when it shuts down.
 func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
-	defer op.WrapError(&err, "drain logical slots")
+	defer fsutil.WrapError(&err, "drain logical slots")
 	return connector(u.connectToRunningServer).withSession(ctx, "", func(conn *pgconn.PgConn) error {
 		end, err := pgsql.QueryText(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
 		if err != nil {
@@ -78,7 +78,7 @@ func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 			if seen.Behind == "" {
 				return nil
 			}
-			if err := op.Sleep(ctx, 4*pollInterval); err != nil {
+			if err := osproc.Sleep(ctx, 4*pollInterval); err != nil {
 				return fmt.Errorf("the consumers of the logical slots %s have not confirmed the WAL position %s: %w", seen.Behind, end, err)
 			}
 		}

@@ -21,7 +21,6 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -201,7 +200,7 @@ func writeEntry(archive *tar.Writer, dataDir string, e clusterFile) error {
 
 // OpenUpgradeStream implements feature.Upgrader.
 func (u *Upgrader) OpenUpgradeStream(_ context.Context, id string) (_ io.ReadCloser, err error) {
-	defer op.WrapError(&err, "open upgrade stream")
+	defer fsutil.WrapError(&err, "open upgrade stream")
 	record, err := u.requirePhase(id, feature.UpgradeLinked, feature.UpgradeCommitting, feature.UpgradeCommitted)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -81,7 +81,7 @@ func (r *verificationRun) listRelations(ctx context.Context, databaseOID, oid st
 		if err == nil || attempt == attempts {
 			return list, err
 		}
-		if err := op.Sleep(ctx, backoff); err != nil {
+		if err := osproc.Sleep(ctx, backoff); err != nil {
 			return nil, err
 		}
 	}

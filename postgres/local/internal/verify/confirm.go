@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -35,7 +35,7 @@ func (r *verificationRun) confirmPageInvalid(ctx context.Context, rel relation, 
 		default:
 			return damageError(fmt.Sprintf("block %d has an invalid checksum or header", block))
 		}
-		if err := op.Sleep(ctx, tornReadDelay); err != nil {
+		if err := osproc.Sleep(ctx, tornReadDelay); err != nil {
 			return err
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -162,5 +162,5 @@ func (r *verificationRun) throttle(ctx context.Context, pages int) error {
 		r.nextRead = earliest
 	}
 	r.nextRead = r.nextRead.Add(time.Duration(pages) * pageSize * time.Second / time.Duration(r.options.MaxRate))
-	return op.Sleep(ctx, time.Until(r.nextRead))
+	return osproc.Sleep(ctx, time.Until(r.nextRead))
 }

@@ -7,8 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -30,7 +31,7 @@ type session struct {
 
 // connect opens a session. An empty database selects the configured one.
 func (v *Verifier) connect(ctx context.Context, to postgres.Source, database string) (_ *session, err error) {
-	defer op.WrapError(&err, "connect to "+to.Name)
+	defer fsutil.WrapError(&err, "connect to "+to.Name)
 	// Most relations are so small that planning or compiling a statement would take longer than reading them.
 	params := map[string]string{"jit": "off", "statement_timeout": fmt.Sprint(queryTimeout.Milliseconds()),
 		"idle_session_timeout": "0", "default_transaction_isolation": "read committed", "plan_cache_mode": "force_generic_plan"}
@@ -46,7 +47,7 @@ func (v *Verifier) connect(ctx context.Context, to postgres.Source, database str
 
 // queryValue returns the only value of a statement in binary format, or nil if it is NULL or there is no row.
 func (s *session) queryValue(ctx context.Context, sql string, args ...any) (_ []byte, err error) {
-	defer op.WrapError(&err, "query "+s.source.Name)
+	defer fsutil.WrapError(&err, "query "+s.source.Name)
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	name, ok := s.prepared[sql]
@@ -83,7 +84,7 @@ func (s *session) awaitCondition(ctx context.Context, timeout time.Duration, wha
 		if ok, err := s.evalCondition(ctx, condition, args...); ok || err != nil {
 			return err
 		}
-		if err := op.Sleep(ctx, pollInterval); err != nil {
+		if err := osproc.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/op"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/problem"
@@ -66,7 +66,7 @@ func (v *Verifier) Verify(ctx context.Context, options feature.VerifyOptions) po
 	}
 	select {
 	case v.sem <- struct{}{}:
-		result, ok := op.RunOrAbandon(ctx, func() postgres.Verification {
+		result, ok := fsutil.RunOrAbandon(ctx, func() postgres.Verification {
 			defer func() { <-v.sem }()
 			r.recordSkipReason(v.saveVerdict(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
 			v.log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,

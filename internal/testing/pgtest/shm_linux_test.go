@@ -1,4 +1,4 @@
-package postgrestest_test
+package pgtest_test
 
 import (
 	"os"

@@ -11,9 +11,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
-	"github.com/pgregent/pgregent/postgres/internal/shell"
 )
 
 // Method holds the settings of the pgbackrest method (`postgresql.pgbackrest`, or `bootstrap.pgbackrest` for a new
@@ -43,7 +44,7 @@ func ParseMethod(m postgres.Method, monitor Monitor) (Method, error) {
 		case "repo":
 			b.repo = value
 		case "options":
-			for _, option := range postgres.ProgramOptions(m.Section[name]) {
+			for _, option := range pgsettings.ProgramOptions(m.Section[name]) {
 				b.options = append(b.options, "--"+strings.TrimPrefix(option, "--"))
 			}
 		case "target_time", "target_name", "target_lsn", "target_timeline", "target_inclusive":
@@ -164,7 +165,7 @@ func quoteShell(word string) string {
 	if shellSafePattern.MatchString(word) {
 		return word
 	}
-	return shell.Quote(word)
+	return osproc.ShellQuote(word)
 }
 
 // Selection is a backup that can be restored.

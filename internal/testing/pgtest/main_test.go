@@ -1,18 +1,18 @@
 //go:build linux
 
-package postgrestest_test
+package pgtest_test
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 )
 
 func TestMain(m *testing.M) {
 	recordSharedMemory()
-	os.Exit(postgrestest.Main(m))
+	os.Exit(pgtest.Main(m))
 }
 
 // TestMainLeavesRoot checks that the tests run unprivileged and own their temporary directories.
