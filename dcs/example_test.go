@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
@@ -14,8 +13,7 @@ import (
 // Two members race to create the same key. The condition lets only the first succeed.
 func Example() {
 	ctx := context.Background()
-	backend := memory.NewServer(dcs.ProcessClock()).Open("/service/orders")
-	store := dcs.NewClient(backend, &dcs.ClientOptions{Timeout: time.Minute})
+	store := memory.NewServer(dcs.ProcessClock()).Open("/service/orders")
 	defer store.Close()
 
 	for _, name := range []string{"pg1", "pg2"} {

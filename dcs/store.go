@@ -1,7 +1,7 @@
 // Package dcs defines the distributed configuration store (DCS) that pgregent needs: versioned keys that are updated
 // atomically in transactions, and sessions whose keys are deleted when they expire.
 //
-// A backend implements the small Store interface, and package dcstest checks its conformance. Client adds timeouts,
+// A backend implements the small Store interface, and package dcstest checks its conformance. A node adds timeouts,
 // error context and counters to any Store. This package assigns no meaning to keys and knows nothing about PostgreSQL;
 // the lease protocol is in package lease.
 //

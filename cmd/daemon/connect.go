@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -39,14 +40,14 @@ type connectingStore struct {
 	done   chan struct{} // closed when no more attempts are made
 
 	mu          sync.Mutex
-	nextOpen    openFunc      // if not nil, it supersedes the function of the current attempt
-	client      *dcs.Client   // nil until connected
-	lastErr     error         // of the last attempt
-	attemptDone chan struct{} // closed when the current attempt has finished
+	nextOpen    openFunc          // if not nil, it supersedes the function of the current attempt
+	client      *dcsclient.Client // nil until connected
+	lastErr     error             // of the last attempt
+	attemptDone chan struct{}     // closed when the current attempt has finished
 }
 
 // openFunc makes one attempt to open a backend.
-type openFunc func(context.Context) (*dcs.Client, error)
+type openFunc func(context.Context) (*dcsclient.Client, error)
 
 var _ dcs.Store = (*connectingStore)(nil)
 
@@ -122,7 +123,7 @@ func (s *connectingStore) setOpenFunc(open openFunc) bool {
 
 // publishAttemptResult publishes the result of an attempt. If setOpenFunc has superseded the attempt, it returns the
 // new function instead.
-func (s *connectingStore) publishAttemptResult(client *dcs.Client, err error) openFunc {
+func (s *connectingStore) publishAttemptResult(client *dcsclient.Client, err error) openFunc {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if next := s.nextOpen; next != nil {
@@ -137,14 +138,14 @@ func (s *connectingStore) publishAttemptResult(client *dcs.Client, err error) op
 }
 
 // currentClient returns the backend's client, or nil if it is not open yet.
-func (s *connectingStore) currentClient() *dcs.Client {
+func (s *connectingStore) currentClient() *dcsclient.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.client
 }
 
 // awaitClient returns the backend's client. If it is not open yet, it waits for the current attempt or for ctx.
-func (s *connectingStore) awaitClient(ctx context.Context) (*dcs.Client, error) {
+func (s *connectingStore) awaitClient(ctx context.Context) (*dcsclient.Client, error) {
 	s.mu.Lock()
 	client, attempt := s.client, s.attemptDone
 	s.mu.Unlock()

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // TestOpenErrorsAreClassified checks that every backend distinguishes an outage from a configuration error.
@@ -79,7 +80,7 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 		return c
 	}
 	d := &daemon{config: load("wrong"), log: slog.New(slog.DiscardHandler)}
-	d.store = startConnectingStore(func(ctx context.Context) (*dcs.Client, error) {
+	d.store = startConnectingStore(func(ctx context.Context) (*dcsclient.Client, error) {
 		return Options{}.openStore(ctx, d.config, true, d.log)
 	}, d.log)
 	defer func() { _ = d.store.Close() }()
@@ -92,11 +93,11 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 func TestConnectingStoreRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up atomic.Bool
-		store := startConnectingStore(func(context.Context) (*dcs.Client, error) {
+		store := startConnectingStore(func(context.Context) (*dcsclient.Client, error) {
 			if !up.Load() {
 				return nil, dcs.ErrUnavailable
 			}
-			return dcs.NewClient(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
+			return dcsclient.New(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
 		}, slog.New(slog.DiscardHandler))
 		require.NoError(t, store.awaitConfigurationError())
 		<-store.foundUnavailable
@@ -115,7 +116,7 @@ func TestConnectingStoreRetries(t *testing.T) {
 func TestConnectingStoreReportsConfigurationErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rejected := errors.New("wrong password")
-		store := startConnectingStore(func(context.Context) (*dcs.Client, error) { return nil, rejected },
+		store := startConnectingStore(func(context.Context) (*dcsclient.Client, error) { return nil, rejected },
 			slog.New(slog.DiscardHandler))
 		require.ErrorIs(t, store.awaitConfigurationError(), rejected)
 		require.NoError(t, store.Close())

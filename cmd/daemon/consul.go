@@ -45,7 +45,7 @@ func openConsulWithConfig(ctx context.Context, c *config.Config, k consul.Config
 		return nil, err
 	}
 	entry.Scope, entry.Member = c.Scope, c.Name
-	return newServiceRegisteringStore(store, consul.NewRegistrar(store), entry, log), nil
+	return newServiceRegisteringStore(store, store.NewRegistrar(), entry, log), nil
 }
 
 // consulConfig parses the consul section. The consistency setting is ignored: reads are always consistent.

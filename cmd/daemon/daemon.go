@@ -36,6 +36,7 @@ import (
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres/local"
 	"github.com/pgregent/pgregent/postgres/local/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/probe"
@@ -181,7 +182,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	c.PostgreSQL.Log = d.log
-	d.store = startConnectingStore(func(ctx context.Context) (*dcs.Client, error) {
+	d.store = startConnectingStore(func(ctx context.Context) (*dcsclient.Client, error) {
 		return d.options.openStore(ctx, c, true, d.log)
 	}, d.log)
 	defer func() { _ = d.store.Close() }()

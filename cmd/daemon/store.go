@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/configfile/etcdsection"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // Backends returns all DCS backends of the program, including those of o.Extensions, for [admin.LoadOptions]. A client
@@ -34,7 +35,7 @@ func (o Options) openClientStore(ctx context.Context, c *config.Config) (dcs.Sto
 
 // openStore opens the configured DCS at the cluster's prefix, /<namespace>/<scope>. member is set for a daemon, which
 // needs a complete member configuration, and unset for other commands.
-func (o Options) openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcs.Client, error) {
+func (o Options) openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcsclient.Client, error) {
 	prefix := newEnv(c, log).Prefix
 	var store dcs.Store
 	var err error
@@ -60,7 +61,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.DCSSectionName(), err)
 	}
-	return dcs.NewClient(store, nil), nil
+	return dcsclient.New(store, nil), nil
 }
 
 // reloadableStoreSettings returns the settings from next that can be applied to the open DCS client: all settings for
@@ -115,7 +116,7 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 // storeOpener returns the function that opens the cluster's prefix with a result of reloadableStoreSettings.
 func (d *daemon) storeOpener(settings any) openFunc {
 	prefix := newEnv(d.config, d.log).Prefix
-	return func(ctx context.Context) (*dcs.Client, error) {
+	return func(ctx context.Context) (*dcsclient.Client, error) {
 		var store dcs.Store
 		var err error
 		switch s := settings.(type) {
@@ -128,6 +129,6 @@ func (d *daemon) storeOpener(settings any) openFunc {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", d.config.DCSSectionName(), err)
 		}
-		return dcs.NewClient(store, nil), nil
+		return dcsclient.New(store, nil), nil
 	}
 }

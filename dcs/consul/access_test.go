@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/internal/testing/testserver/certs"
 	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // The permissions listed in docs/consul.md are sufficient. A token without them gets a rejection, not an unknown
@@ -79,7 +80,7 @@ func TestTokens(t *testing.T) {
 	if err := ses.Renew(ctx); err != nil {
 		t.Fatal(err)
 	}
-	r := consul.NewRegistrar(s)
+	r := s.NewRegistrar()
 	if err := r.Update(ctx, consul.Service{Scope: "orders", Member: "pg1", ConnURL: "postgres://10.0.0.5:5432/postgres",
 		APIURL: "http://10.0.0.5:8008/patroni", Role: "primary"}); err != nil {
 		t.Error(err)
@@ -206,7 +207,7 @@ func TestCertificates(t *testing.T) {
 // replacing the session.
 func TestLongestMinimum(t *testing.T) {
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Config: map[string]any{"session_ttl_min": "30s"}})
-	s := dcs.NewClient(open(t, consul.Config{Addresses: c.URLs()}), nil)
+	s := dcsclient.New(open(t, consul.Config{Addresses: c.URLs()}), nil)
 	ctx, cancel := within(callTimeout)
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)

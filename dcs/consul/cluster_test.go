@@ -12,9 +12,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
-	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/consulserver"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // Patroni's settings at ttl 8.
@@ -76,7 +77,7 @@ type holder struct {
 // hold acquires the lease through s and renews it until stop is called. stop waits for the loop to exit.
 func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	t.Helper()
-	h = &holder{t: t, store: dcs.NewClient(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
+	h = &holder{t: t, store: dcsclient.New(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
 		lease: lease.NewLease(lease.Identity{Name: "pg1", Nonce: "nonce-1"})}
 	if err := h.step(); err != nil {
 		t.Fatalf("the lease was not acquired: %v", err)
@@ -361,13 +362,13 @@ func TestWatchLeavesFrozenLeader(t *testing.T) {
 // The catalog reflects Update, which sends no request if nothing changed.
 func TestRegistrar(t *testing.T) {
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Agents: 1})
-	proxy := dcstest.NewProxy(t, c.Addr(1))
+	proxy := faultproxy.New(t, c.Addr(1))
 	s := open(t, consul.Config{Addresses: []string{proxy.Addr()}})
 	raw, err := api.NewClient(&api.Config{Address: c.Addr(1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := consul.NewRegistrar(s)
+	r := s.NewRegistrar()
 	v := consul.Service{Scope: "or_ders", Member: "pg1", ConnURL: "postgres://10.0.0.5:5433/postgres",
 		APIURL: "http://10.0.0.5:8008/patroni",
 		Role:   "replica", Tags: []string{"blue"}}
@@ -387,7 +388,7 @@ func TestRegistrar(t *testing.T) {
 	if err != nil || len(checks) != 1 {
 		t.Errorf("checks %+v, %v", checks, err)
 	}
-	proxy.SetMode(dcstest.Refuse)
+	proxy.SetMode(faultproxy.Refuse)
 	if err := update(v); err != nil {
 		t.Errorf("requests were sent although nothing changed: %v", err)
 	}
@@ -398,7 +399,7 @@ func TestRegistrar(t *testing.T) {
 	if err == nil {
 		t.Error("no error although the agent is down")
 	}
-	proxy.SetMode(dcstest.Pass)
+	proxy.SetMode(faultproxy.Pass)
 	if err := update(v); err != nil {
 		t.Fatal(err)
 	}

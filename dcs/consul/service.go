@@ -62,7 +62,7 @@ type Registrar struct {
 }
 
 // NewRegistrar returns a Registrar that uses the Store's connection. Closing the Store cancels its calls.
-func NewRegistrar(s *Store) *Registrar { return &Registrar{store: s} }
+func (s *Store) NewRegistrar() *Registrar { return &Registrar{store: s} }
 
 // Invalidate forces the next Update to write the entry.
 func (r *Registrar) Invalidate() {

@@ -19,7 +19,7 @@ import (
 
 func TestCheckPrimary(t *testing.T) {
 	c := consulserver.Start(t, 1)
-	r := consul.NewRegistrar(open(t, consul.Config{Addresses: []string{c.Addr(0)}}))
+	r := open(t, consul.Config{Addresses: []string{c.Addr(0)}}).NewRegistrar()
 	raw, err := api.NewClient(&api.Config{Address: c.Addr(0)})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -12,7 +12,7 @@ func testSlowResponsesSucceed(e *env) {
 	s, ses := e.openConnected()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.drainNotifications(ch)
-	undo := e.injectFault(e.networkFaultHook(Slow))
+	undo := e.injectFault(e.networkFaultHook(faultSlow))
 	at := e.put(s, "k", "v")
 	e.wantNotification(ch, e.h.CallTimeout, "a put, with slow responses")
 	e.wantValue(s, "k", "v")
@@ -27,13 +27,13 @@ func testSlowResponsesSucceed(e *env) {
 
 // testLateResponseIsUnknownOutcome lets the deadline expire while the response is in flight.
 func testLateResponseIsUnknownOutcome(e *env) {
-	e.wantNoFalseRejections(e.networkFaultHook(Slow), slowResponseDelay/2)
+	e.wantNoFalseRejections(e.networkFaultHook(faultSlow), slowResponseDelay/2)
 }
 
 // testLargeValuesAtLowBandwidth limits the bandwidth so that 100 kB take half a second.
 func testLargeValuesAtLowBandwidth(e *env) {
 	s, _ := e.openConnected()
-	undo := e.injectFault(e.networkFaultHook(LowBandwidth))
+	undo := e.injectFault(e.networkFaultHook(faultLowBandwidth))
 	value := bytes.Repeat([]byte("v"), 100_000)
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", value)}})
 	it, ok := e.read(s).Item("k")
@@ -46,20 +46,20 @@ func testLargeValuesAtLowBandwidth(e *env) {
 // testLostRequestIsNotARejection drops requests only. Messages from the server still arrive, so the connection looks
 // healthy.
 func testLostRequestIsNotARejection(e *env) {
-	e.wantNoFalseRejections(e.networkFaultHook(RequestLoss), 300*time.Millisecond)
+	e.wantNoFalseRejections(e.networkFaultHook(faultRequestLoss), 300*time.Millisecond)
 }
 
 // testStalledConnectionIsReplaced drops all traffic on open connections without closing them. New connections work.
 func testStalledConnectionIsReplaced(e *env) {
-	e.wantReconnect(Stalled, e.h.StallTimeout, "replaces a stalled connection")
+	e.wantReconnect(faultStalled, e.h.StallTimeout, "replaces a stalled connection")
 }
 
 func testHalfClosedConnectionIsReplaced(e *env) {
-	e.wantReconnect(HalfClosed, e.h.RecoveryTimeout, "replaces a half-closed connection")
+	e.wantReconnect(faultHalfClosed, e.h.RecoveryTimeout, "replaces a half-closed connection")
 }
 
 // wantReconnect asserts that calls and watches recover during a fault that affects only existing connections.
-func (e *env) wantReconnect(fault NetworkFault, limit time.Duration, what string) {
+func (e *env) wantReconnect(fault networkFault, limit time.Duration, what string) {
 	e.Helper()
 	direct := e.openBypassingFaults()
 	s, _ := e.openConnected()

@@ -33,7 +33,6 @@ func newEnv(t testing.TB, h Harness) *env {
 	h.StallTimeout = cmp.Or(h.StallTimeout, 30*time.Second)
 	h.RaceDuration = cmp.Or(h.RaceDuration, 5*time.Second)
 	h.Sessions = cmp.Or(h.Sessions, 30)
-	h = h.withProxyHooks()
 	now := time.Now()
 	prefix := fmt.Sprintf("/dcstest/%x-%x-%d", os.Getpid(), now.UnixNano(), prefixCounter.Add(1))
 	return &env{TB: t, h: h, prefix: prefix, startedAt: now, report: newReport()}
@@ -311,8 +310,8 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 }
 
 // networkFaultHook returns the hook that injects a network fault, for injectFault.
-func (e *env) networkFaultHook(fault NetworkFault) func(testing.TB) func() {
-	return func(t testing.TB) func() { return e.h.InjectFault(t, fault) }
+func (e *env) networkFaultHook(fault networkFault) func(testing.TB) func() {
+	return func(t testing.TB) func() { return e.h.injectFault(t, fault) }
 }
 
 // injectFault calls a fault hook and ensures that it is undone, at the latest when the case finishes.

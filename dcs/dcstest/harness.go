@@ -6,7 +6,7 @@
 //		dcstest.Run(t, h)
 //	}
 //
-// It needs an otherwise idle server and a Harness that can inject faults. NewProxyHarness builds one with a Proxy in
+// It needs an otherwise idle server and a Harness that can inject faults. NewProxyHarness builds one with a TCP proxy in
 // front of each server. Every case uses a fresh prefix. See docs/backends.md for how to write a backend.
 //
 // The suite does not start servers, measure performance, or test the lease protocol, which is the same for every
@@ -35,30 +35,22 @@ type Harness struct {
 	Open func(t testing.TB, prefix string) dcs.Store
 
 	// Block makes the server unresponsive for all clients until unblock is called: connections and requests are
-	// accepted, but get no response. With a Proxy, use SetMode(BlackHole) and SetMode(Pass).
+	// accepted, but get no response.
 	Block func(t testing.TB) (unblock func())
 
 	// DropReplies lets the server apply requests but drops its responses, for all clients, until restoreReplies is
-	// called. With a Proxy, use SetMode(DropReplies) and SetMode(Pass).
+	// called.
 	DropReplies func(t testing.TB) (restoreReplies func())
 
-	// Refuse closes all connections and refuses new ones until accept is called. With a Proxy, use SetMode(Refuse) and
-	// SetMode(Pass).
+	// Refuse closes all connections and refuses new ones until accept is called.
 	Refuse func(t testing.TB) (accept func())
 
 	// Restart restarts the server with its data and returns when it is up. Clients must reconnect by themselves.
 	Restart func(t testing.TB)
 
-	// Proxies are the proxies between Open's clients and the servers. They provide the defaults for Block, DropReplies,
-	// Refuse, InjectFault and Connections.
-	Proxies []*Proxy
-
-	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or InjectFault. It makes
+	// Direct is like Open, but its client is not affected by Block, DropReplies, Refuse or the proxies. It makes
 	// changes while the other clients are cut off.
 	Direct func(t testing.TB, prefix string) dcs.Store
-
-	// InjectFault applies a network fault to all clients of Open until undo is called.
-	InjectFault func(t testing.TB, fault NetworkFault) (undo func())
 
 	// Connections returns the number of open connections of Open's clients.
 	Connections func() int
@@ -100,8 +92,11 @@ type Harness struct {
 	Sessions int
 
 	// Ignore lists substrings of the stack traces of goroutines that belong to an in-process server. They are not
-	// reported as leaks after Close. Goroutines of Proxy are always ignored.
+	// reported as leaks after Close. Goroutines of the proxies are always ignored.
 	Ignore []string
+
+	// injectFault applies a network fault to all clients of Open until undo is called. NewProxyHarness sets it.
+	injectFault func(t testing.TB, fault networkFault) (undo func())
 }
 
 // Run runs the suite, each case as a subtest such as "Sessions/ExpireNeitherEarlyNorLate". Only cases that mostly wait
@@ -112,7 +107,6 @@ func Run(t *testing.T, h Harness) Report {
 	if h.Open == nil {
 		t.Fatal("dcstest: Harness.Open is nil; it is required")
 	}
-	h = h.withProxyHooks()
 	var opening sync.Mutex // Harness.Open need not be safe for concurrent use
 	open := h.Open
 	h.Open = func(t testing.TB, prefix string) dcs.Store {
@@ -162,7 +156,7 @@ func (h Harness) isExemptFrom(hook string) bool {
 func (h Harness) firstMissingHook(hooks string) string {
 	exists := map[string]bool{
 		"Block": h.Block != nil, "DropReplies": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
-		"Direct": h.Direct != nil, "InjectFault": h.InjectFault != nil, "Connections": h.Connections != nil,
+		"Direct": h.Direct != nil, "NewProxyHarness": h.injectFault != nil, "Connections": h.Connections != nil,
 		"LoseLeader": h.LoseLeader != nil,
 	}
 	for _, hook := range strings.Fields(hooks) {

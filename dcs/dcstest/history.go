@@ -190,7 +190,7 @@ func testLinearizableWithDroppedReplies(e *env) {
 
 // testLinearizableWithCutConnections repeatedly cuts connections in the middle of calls.
 func testLinearizableWithCutConnections(e *env) {
-	e.checkLinearizableDuringFault(e.networkFaultHook(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
+	e.checkLinearizableDuringFault(e.networkFaultHook(faultLossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
 }
 
 // testLinearizableAcrossServerRestart restarts the server in the middle of calls. No acknowledged write may be lost.

@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"runtime/pprof"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 )
 
 // storeGoroutines returns the stacks of all goroutines that may belong to a Store, keyed by goroutine ID.
@@ -22,7 +24,7 @@ func (e *env) storeGoroutines() map[string]string {
 
 // isHarnessGoroutine reports whether a goroutine belongs to the test runner, a Proxy or the server.
 func (e *env) isHarnessGoroutine(stack string) bool {
-	marks := []string{"testing.(*T).Run(", "testing.runTests", stackFramePrefixOf[Proxy](), stackFramePrefixOf[proxyConn]()}
+	marks := []string{"testing.(*T).Run(", "testing.runTests", reflect.TypeFor[faultproxy.Proxy]().PkgPath() + "."}
 	for _, mark := range append(marks, e.h.Ignore...) {
 		if strings.Contains(stack, mark) {
 			return true
@@ -30,9 +32,6 @@ func (e *env) isHarnessGoroutine(stack string) bool {
 	}
 	return false
 }
-
-// stackFramePrefixOf returns the prefix that the methods of *T have in a stack trace.
-func stackFramePrefixOf[T any]() string { return "dcstest.(*" + reflect.TypeFor[T]().Name() + ")." }
 
 // wantNoNewGoroutines asserts that all goroutines that are not in before exit soon.
 func (e *env) wantNoNewGoroutines(before map[string]string) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 func lifecycleBugs() []bug {
@@ -168,7 +168,7 @@ func transactionBugs() []bug {
 			cases: []string{"Outage/UnknownIsSettledByTheNextWrite"}},
 		{name: "reads are stale after a restart", cases: []string{"Restart/HistoryIsLinearizable"},
 			make: func(w *world) {
-				w.h.Restart = func(testing.TB) { w.inject(memory.Stale, 20) }
+				w.h.Restart = func(testing.TB) { w.inject(faultydcs.Stale, 20) }
 			}},
 	}
 }
@@ -279,8 +279,8 @@ func withShortTimeout(w *world) {
 
 // onFault calls f when a network fault begins and when it ends.
 func onFault(w *world, f func(on bool)) {
-	disturb := w.h.InjectFault
-	w.h.InjectFault = func(t testing.TB, fault NetworkFault) func() {
+	disturb := w.h.injectFault
+	w.h.injectFault = func(t testing.TB, fault networkFault) func() {
 		t.Helper()
 		undo := disturb(t, fault)
 		f(true)
@@ -345,7 +345,7 @@ func leaderBugs() []bug {
 		}},
 		{name: "the former leader serves reads", cases: []string{"Leader/HistoryIsLinearizable"},
 			make: func(w *world) {
-				w.h.LoseLeader = func(testing.TB) func() { return w.inject(memory.Stale, 20) }
+				w.h.LoseLeader = func(testing.TB) func() { return w.inject(faultydcs.Stale, 20) }
 			}},
 	}
 }

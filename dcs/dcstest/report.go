@@ -17,8 +17,8 @@ type Report struct {
 	Limits dcs.Limits
 	// Cases is the number of cases that ran.
 	Cases int
-	// NotRun lists the cases that could not run, keyed by the first missing hook. It excludes cases that do not apply
-	// because of Harness.SingleServer or Harness.NoNetwork.
+	// NotRun lists the cases that could not run, keyed by the first missing hook, or by "NewProxyHarness" if they need
+	// its proxies. It excludes cases that do not apply because of Harness.SingleServer or Harness.NoNetwork.
 	NotRun map[string][]string
 	// Measured holds the maximum of each measured duration, in real time unless Harness.Advance is set.
 	Measured map[string]time.Duration

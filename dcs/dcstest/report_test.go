@@ -9,17 +9,18 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 // With only Open, the report lists every case that cannot run and its missing hook.
 func TestReportOfASmallHarness(t *testing.T) {
 	clock := memory.NewManualClock()
-	srv := memory.NewServer(clock)
+	srv := faultydcs.NewServer(clock)
 	r := Run(t, Harness{Open: func(_ testing.TB, prefix string) dcs.Store {
 		return srv.Open(prefix)
 	}, Advance: clock.Advance})
 	missing := slices.Sorted(maps.Keys(r.NotRun))
-	if want := []string{"Block", "Connections", "DropReplies", "InjectFault", "LoseLeader", "Refuse",
+	if want := []string{"Block", "Connections", "DropReplies", "LoseLeader", "NewProxyHarness", "Refuse",
 		"Restart"}; !slices.Equal(missing, want) {
 		t.Errorf("missing are %q, want %q", missing, want)
 	}
@@ -42,7 +43,7 @@ func TestReportOfASmallHarness(t *testing.T) {
 // A restartable store without a network has no missing cases. Hooks that it does provide are used.
 func TestReportWithoutANetwork(t *testing.T) {
 	clock := memory.NewManualClock()
-	srv := memory.NewServer(clock)
+	srv := faultydcs.NewServer(clock)
 	h := Harness{Open: func(_ testing.TB, prefix string) dcs.Store { return srv.Open(prefix) }, Advance: clock.Advance,
 		Restart: func(testing.TB) { srv.Restart() }, SingleServer: true, NoNetwork: true, RaceDuration: 100 * time.Millisecond}
 	r := Run(t, h)
@@ -56,8 +57,8 @@ func TestReportWithoutANetwork(t *testing.T) {
 
 // Proxies provide all network hooks.
 func TestProxiesFillTheHarness(t *testing.T) {
-	h := Harness{Proxies: []*Proxy{NewProxy(t, "127.0.0.1:1")}}.withProxyHooks()
-	if got := h.firstMissingHook("Block DropReplies Refuse InjectFault Connections"); got != "" {
+	h := NewProxyHarness(t, []string{"127.0.0.1:1"}, nil)
+	if got := h.firstMissingHook("Block DropReplies Refuse NewProxyHarness Connections"); got != "" {
 		t.Errorf("a proxy does not provide %s", got)
 	}
 }

@@ -9,17 +9,18 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 // world is a memory server and its harness, for one case. Injected faults simulate the network.
 type world struct {
-	srv   *memory.Server
+	srv   *faultydcs.Server
 	clock *memory.ManualClock
 	h     Harness
 
 	mu     sync.Mutex
-	stores map[*memory.Store]bool // opened by Open and not yet closed
-	fault  func(*memory.Store)    // applied to newly opened Stores; may be nil
+	stores map[*faultydcs.Store]bool // opened by Open and not yet closed
+	fault  func(*faultydcs.Store)    // applied to newly opened Stores; may be nil
 	slow   time.Duration
 	lossy  bool     // one in five Commit responses is lost
 	losses rand.PCG // selects those responses, with the same seed in every run
@@ -27,21 +28,21 @@ type world struct {
 
 func newWorld() *world {
 	clock := memory.NewManualClock()
-	w := &world{srv: memory.NewServer(clock), clock: clock, stores: make(map[*memory.Store]bool)}
-	hook := func(f memory.Fault) func(testing.TB) func() {
+	w := &world{srv: faultydcs.NewServer(clock), clock: clock, stores: make(map[*faultydcs.Store]bool)}
+	hook := func(f faultydcs.Fault) func(testing.TB) func() {
 		return func(testing.TB) func() { return w.inject(f, 0) }
 	}
 	w.h = Harness{
 		Open:        func(_ testing.TB, prefix string) dcs.Store { return w.open(prefix) },
 		Direct:      func(_ testing.TB, prefix string) dcs.Store { return w.srv.Open(prefix) },
-		Block:       hook(memory.Hang),
-		DropReplies: hook(memory.DropResponse),
-		Refuse:      hook(memory.Refuse),
-		InjectFault: w.disturb,
+		Block:       hook(faultydcs.Hang),
+		DropReplies: hook(faultydcs.DropResponse),
+		Refuse:      hook(faultydcs.Refuse),
+		injectFault: w.disturb,
 		Restart:     func(testing.TB) { w.srv.Restart() },
 		LoseLeader: func(testing.TB) func() {
 			w.srv.Restart()
-			return w.inject(memory.LoseReply, 1)
+			return w.inject(faultydcs.LoseReply, 1)
 		},
 		Connections: func() int {
 			w.mu.Lock()
@@ -59,10 +60,10 @@ func newWorld() *world {
 }
 
 // inject puts a fault into all Stores, also those opened later, until undo is called.
-func (w *world) inject(f memory.Fault, count int) (undo func()) {
+func (w *world) inject(f faultydcs.Fault, count int) (undo func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.fault = func(s *memory.Store) { s.Inject(f, count) }
+	w.fault = func(s *faultydcs.Store) { s.Inject(f, count) }
 	for s := range w.stores {
 		w.fault(s)
 	}
@@ -76,25 +77,25 @@ func (w *world) inject(f memory.Fault, count int) (undo func()) {
 	}
 }
 
-func (w *world) disturb(_ testing.TB, fault NetworkFault) (undo func()) {
+func (w *world) disturb(_ testing.TB, fault networkFault) (undo func()) {
 	slowly := func(d time.Duration) func() {
 		w.setSlow(d)
 		return func() { w.setSlow(0) }
 	}
 	switch fault {
-	case Slow:
+	case faultSlow:
 		return slowly(slowResponseDelay)
-	case LowBandwidth:
+	case faultLowBandwidth:
 		return slowly(slowResponseDelay / 4)
-	case RequestLoss:
-		return w.inject(memory.Hang, 0)
-	case Lossy:
+	case faultRequestLoss:
+		return w.inject(faultydcs.Hang, 0)
+	case faultLossy:
 		w.setLossy(true)
 		return func() { w.setLossy(false) }
-	case Stalled:
-		return w.inject(memory.Hang, 1)
+	case faultStalled:
+		return w.inject(faultydcs.Hang, 1)
 	default:
-		return w.inject(memory.LoseReply, 1)
+		return w.inject(faultydcs.LoseReply, 1)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
@@ -167,11 +167,11 @@ func TestMemberLostDuringCommit(t *testing.T) {
 // The first endpoint accepts connections and never responds, or is not listening.
 func TestDeadEndpointFirst(t *testing.T) {
 	c := etcdserver.Start(t, 1)
-	hole := dcstest.NewProxy(t, c.Addr(0))
-	hole.SetMode(dcstest.BlackHole)
-	none := dcstest.NewProxy(t, c.Addr(0))
-	none.SetMode(dcstest.Refuse)
-	for _, dead := range []*dcstest.Proxy{hole, none} {
+	hole := faultproxy.New(t, c.Addr(0))
+	hole.SetMode(faultproxy.BlackHole)
+	none := faultproxy.New(t, c.Addr(0))
+	none.SetMode(faultproxy.Refuse)
+	for _, dead := range []*faultproxy.Proxy{hole, none} {
 		start := time.Now()
 		s := open(t, etcd.Config{Endpoints: []string{dead.Addr(), c.Addr(0)}})
 		if took := time.Since(start); took > 2*time.Second {
@@ -311,7 +311,7 @@ func TestTooLarge(t *testing.T) {
 // Changes missed while the stream was down cause a notification, even if they have been compacted.
 func TestWatchAfterCompaction(t *testing.T) {
 	c := etcdserver.Start(t, 1)
-	proxy := dcstest.NewProxy(t, c.Addr(0))
+	proxy := faultproxy.New(t, c.Addr(0))
 	s := open(t, etcd.Config{Endpoints: []string{proxy.Addr()}, UseProxies: true})
 	direct := open(t, etcd.Config{Endpoints: c.URLs()})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -322,7 +322,7 @@ func TestWatchAfterCompaction(t *testing.T) {
 	}
 	waitForNotification(t, ch, 5*time.Second, "the watch was established")
 	drain(ch)
-	proxy.SetMode(dcstest.Refuse)
+	proxy.SetMode(faultproxy.Refuse)
 	var at dcs.Version
 	for i := range 10 {
 		if at, err = put(direct, "k", fmt.Sprint(i), dcs.Absent); err != nil {
@@ -339,7 +339,7 @@ func TestWatchAfterCompaction(t *testing.T) {
 	if _, err := raw.Compact(limit, int64(at), clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
-	proxy.SetMode(dcstest.Pass)
+	proxy.SetMode(faultproxy.Pass)
 	waitForNotification(t, ch, 10*time.Second, "the stream was reopened after a compaction")
 	drain(ch)
 	if _, err := put(direct, "k", "after", dcs.Absent); err != nil {
@@ -394,8 +394,8 @@ func TestOpenUnreachable(t *testing.T) {
 	}
 	unresponsive := l.Addr().String() // the kernel accepts connections, but nothing responds
 	defer l.Close()
-	closed := dcstest.NewProxy(t, unresponsive)
-	closed.SetMode(dcstest.Refuse)
+	closed := faultproxy.New(t, unresponsive)
+	closed.SetMode(faultproxy.Refuse)
 	ctx, cancel := within(500 * time.Millisecond)
 	defer cancel()
 	start := time.Now()

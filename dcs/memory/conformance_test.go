@@ -7,12 +7,14 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // network injects faults into the Stores that a harness opened, and into no others.
 type network struct {
-	srv    *memory.Server
-	stores []*memory.Store
+	srv    *faultydcs.Server
+	stores []*faultydcs.Store
 }
 
 func (n *network) open(prefix string) dcs.Store {
@@ -21,7 +23,7 @@ func (n *network) open(prefix string) dcs.Store {
 	return s
 }
 
-func (n *network) fault(f memory.Fault) func(testing.TB) func() {
+func (n *network) fault(f faultydcs.Fault) func(testing.TB) func() {
 	return func(testing.TB) func() {
 		for _, s := range n.stores {
 			s.Inject(f, 0)
@@ -35,14 +37,14 @@ func (n *network) fault(f memory.Fault) func(testing.TB) func() {
 }
 
 // harness returns a dcstest.Harness for srv that applies wrap to every Store.
-func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness {
+func harness(srv *faultydcs.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness {
 	n := &network{srv: srv}
 	return dcstest.Harness{
 		Open:         func(_ testing.TB, prefix string) dcs.Store { return wrap(n.open(prefix)) },
 		Direct:       func(_ testing.TB, prefix string) dcs.Store { return srv.Open(prefix) },
-		Block:        n.fault(memory.Hang),
-		DropReplies:  n.fault(memory.DropResponse),
-		Refuse:       n.fault(memory.Refuse),
+		Block:        n.fault(faultydcs.Hang),
+		DropReplies:  n.fault(faultydcs.DropResponse),
+		Refuse:       n.fault(faultydcs.Refuse),
 		Restart:      func(testing.TB) { srv.Restart() },
 		SingleServer: true,
 		RaceDuration: time.Second,
@@ -53,7 +55,7 @@ func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness
 func run(t *testing.T, h dcstest.Harness) {
 	t.Helper()
 	missing := dcstest.Run(t, h).NotRun
-	delete(missing, "InjectFault")
+	delete(missing, "NewProxyHarness")
 	delete(missing, "Connections")
 	if len(missing) > 0 {
 		t.Errorf("not run: %v", missing)
@@ -64,7 +66,7 @@ func bare(s dcs.Store) dcs.Store { return s }
 
 func TestConformance(t *testing.T) {
 	clock := memory.NewManualClock()
-	h := harness(memory.NewServer(clock), bare)
+	h := harness(faultydcs.NewServer(clock), bare)
 	h.Advance, h.Sessions = clock.Advance, 10_000
 	run(t, h)
 }
@@ -72,7 +74,7 @@ func TestConformance(t *testing.T) {
 // A server that expires sessions as late as allowed still conforms.
 func TestConformanceWithSlack(t *testing.T) {
 	clock := memory.NewManualClock()
-	srv := memory.NewServer(clock)
+	srv := faultydcs.NewServer(clock)
 	srv.SetLimits(dcs.Limits{MinTTL: 2 * time.Second, MaxExpiryDelay: 3 * time.Second})
 	h := harness(srv, bare)
 	h.Advance = clock.Advance
@@ -81,8 +83,8 @@ func TestConformanceWithSlack(t *testing.T) {
 
 // A Client must preserve the contract of the Store that it wraps. This test runs in real time.
 func TestConformanceOfClient(t *testing.T) {
-	h := harness(memory.NewServer(dcs.Boottime()), func(s dcs.Store) dcs.Store {
-		return dcs.NewClient(s, &dcs.ClientOptions{Timeout: time.Minute})
+	h := harness(faultydcs.NewServer(dcs.Boottime()), func(s dcs.Store) dcs.Store {
+		return dcsclient.New(s, &dcsclient.Options{Timeout: time.Minute})
 	})
 	h.TTL = 300 * time.Millisecond
 	run(t, h)

@@ -1,11 +1,11 @@
 // Package memory implements dcs.Store in memory, for tests, simulations and examples. Any number of Stores share one
-// Server, and each can have its own injected faults. It honors the full contract: linearizable reads, transactions,
+// Server. It honors the full contract: linearizable reads, transactions,
 // versions that are never reused, and sessions that expire on the Server's clock.
 //
-// Create a server with [NewServer], and call [Server.Open] once for each member. [Faults.Inject] makes a Store's next
-// calls fail, and a [ManualClock] expires sessions without waiting.
+// Create a server with [NewServer], and call [Server.Open] once for each member. A [ManualClock] expires sessions
+// without waiting.
 //
-// It is synchronous and deterministic. Calls block only under the Hang and DropResponse faults, and nothing is random.
+// It is synchronous and deterministic. Calls do not block, and nothing is random.
 // With a ManualClock it starts no goroutines. With another clock, one goroutine runs while there are both watches and
 // sessions, to notify the watches when a session expires.
 //
@@ -36,8 +36,6 @@ type Server struct {
 	sessionCounter  uint64 // sessions ever opened, for their IDs
 	watches         []*watch
 	stopExpiryTimer func() // cancels the timer for the next session expiry
-
-	Faults
 }
 
 // entry is one key. value is never changed in place: a put replaces it.
@@ -56,14 +54,12 @@ type session struct {
 
 // NewServer returns an empty server whose sessions expire on clock.
 func NewServer(clock dcs.Clock) *Server {
-	s := &Server{
+	return &Server{
 		clock:           clock,
 		sessions:        make(map[string]*session),
 		stopExpiryTimer: func() {},
 		limits:          dcs.Limits{MinTTL: time.Millisecond, MaxValue: 1 << 20, MaxOps: 128},
 	}
-	s.Faults.server = s
-	return s
 }
 
 // SetLimits sets the limits that the server enforces and its Stores report. The defaults are MinTTL 1 ms, MaxValue 1
@@ -80,7 +76,7 @@ func (s *Server) Open(prefix string) *Store {
 	if prefix != "" {
 		prefix = strings.TrimRight(prefix, "/") + "/"
 	}
-	return &Store{prefix: prefix, Faults: Faults{server: s}}
+	return &Store{server: s, prefix: prefix}
 }
 
 // ExpireSession expires a session early, like a server that lost it, and reports whether the session existed.

@@ -2,30 +2,25 @@ package memory
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Store is a client of a Server, with its own prefix and faults. It is safe for concurrent use.
+// Store is a client of a Server, with its own prefix. It is safe for concurrent use.
 //
 // A key may be bound to any live session of the Server, including one opened by another Store.
 type Store struct {
+	server *Server
 	prefix string
-
-	// Guarded by server.mu.
-	closed       bool
-	delayedCalls []func()
-
-	Faults
+	closed bool // guarded by server.mu
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// callWithFaults calls perform under the server's mutex, subject to the injected faults. Only Read passes stale.
-func (s *Store) callWithFaults(ctx context.Context, call dcs.Call, perform func() error, stale func([]entry)) error {
+// call calls perform under the server's mutex, unless ctx is done or the Store is closed.
+func (s *Store) call(ctx context.Context, perform func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -35,45 +30,16 @@ func (s *Store) callWithFaults(ctx context.Context, call dcs.Call, perform func(
 		return dcs.ErrClosed
 	}
 	s.server.expireSessions()
-	from := &s.Faults
-	f, old := from.takeFault(call)
-	if f == 0 {
-		from = &s.server.Faults
-		f, old = from.takeFault(call)
-	}
-	switch f {
-	case 0:
-		return perform()
-	case Refuse:
-		return ErrRefused
-	case Hang, DropResponse:
-		if f == DropResponse {
-			_ = perform()
-		}
-		return noResponseError(call, from.hang(ctx))
-	case LoseRequest:
-		return noResponseError(call, ErrLost)
-	case DelayRequest:
-		s.delayedCalls = append(s.delayedCalls, func() { _ = perform() })
-		return noResponseError(call, ErrLost)
-	case LoseReply:
-		_ = perform()
-		return noResponseError(call, ErrLost)
-	case Stale:
-		stale(old)
-		return nil
-	default:
-		return fmt.Errorf("memory: unknown fault %d", f)
-	}
+	return perform()
 }
 
 // Read implements dcs.Store. The caller may modify the returned values.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	var snap dcs.Snapshot
-	err := s.callWithFaults(ctx, dcs.CallRead, func() error {
+	err := s.call(ctx, func() error {
 		snap = snapshotOf(s.server.entries, s.prefix)
 		return nil
-	}, func(old []entry) { snap = snapshotOf(old, s.prefix) })
+	})
 	if err != nil {
 		return dcs.Snapshot{}, err
 	}
@@ -86,10 +52,10 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		return dcs.Result{}, err
 	}
 	var r dcs.Result
-	err := s.callWithFaults(ctx, dcs.CallCommit, func() (err error) {
+	err := s.call(ctx, func() (err error) {
 		r, err = s.server.commit(s.prefix, txn)
 		return err
-	}, nil)
+	})
 	if err != nil {
 		return dcs.Result{}, err
 	}
@@ -99,10 +65,10 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 // Watch implements dcs.Store.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	var c <-chan struct{}
-	err := s.callWithFaults(ctx, dcs.CallWatch, func() error {
+	err := s.call(ctx, func() error {
 		c = s.server.addWatch(ctx, s.prefix, keys)
 		return nil
-	}, nil)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -112,11 +78,11 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 // OpenSession implements dcs.Store.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	var opened *memorySession
-	err := s.callWithFaults(ctx, dcs.CallOpenSession, func() error {
+	err := s.call(ctx, func() error {
 		ses := s.server.openSession(ttl)
 		opened = &memorySession{store: s, id: ses.id, ttl: ses.ttl}
 		return nil
-	}, nil)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +110,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// memorySession is one session of a Store, subject to the faults of that Store.
+// memorySession is one session of a Store.
 type memorySession struct {
 	store *Store
 	id    string
@@ -161,7 +127,7 @@ func (s *memorySession) TTL() time.Duration { return s.ttl }
 
 // Renew implements dcs.Session.
 func (s *memorySession) Renew(ctx context.Context) error {
-	return s.store.callWithFaults(ctx, dcs.CallRenew, func() error { return s.store.server.renewSession(s.id) }, nil)
+	return s.store.call(ctx, func() error { return s.store.server.renewSession(s.id) })
 }
 
 // SinceRenewal implements dcs.Session. Only Renew renews the session.
@@ -169,9 +135,9 @@ func (s *memorySession) SinceRenewal() (ago time.Duration, ok bool) { return 0, 
 
 // Close implements dcs.Session.
 func (s *memorySession) Close(ctx context.Context) error {
-	return s.store.callWithFaults(ctx, dcs.CallCloseSession, func() error {
+	return s.store.call(ctx, func() error {
 		s.store.server.deleteSession(s.id)
 		s.store.server.armExpiryTimer()
 		return nil
-	}, nil)
+	})
 }

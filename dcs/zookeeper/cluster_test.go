@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
 )
 
@@ -188,9 +188,9 @@ func TestNoMajority(t *testing.T) {
 // Dead hosts do not delay calls for long.
 func TestDeadHostFirst(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
-	hole, none := dcstest.NewProxy(t, e.Addrs()[0]), dcstest.NewProxy(t, e.Addrs()[0])
-	hole.SetMode(dcstest.BlackHole)
-	none.SetMode(dcstest.Refuse)
+	hole, none := faultproxy.New(t, e.Addrs()[0]), faultproxy.New(t, e.Addrs()[0])
+	hole.SetMode(faultproxy.BlackHole)
+	none.SetMode(faultproxy.Refuse)
 	start := time.Now()
 	s := open(t, zookeeper.Config{Hosts: []string{hole.Addr(), none.Addr(), e.Addrs()[0]}})
 	if took := time.Since(start); took > 3*time.Second {
@@ -214,9 +214,9 @@ func TestDeadHostFirst(t *testing.T) {
 // If no host responds, Open returns on time with an error that names each host.
 func TestOpenUnreachable(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
-	hole, none := dcstest.NewProxy(t, e.Addrs()[0]), dcstest.NewProxy(t, e.Addrs()[0])
-	hole.SetMode(dcstest.BlackHole)
-	none.SetMode(dcstest.Refuse)
+	hole, none := faultproxy.New(t, e.Addrs()[0]), faultproxy.New(t, e.Addrs()[0])
+	hole.SetMode(faultproxy.BlackHole)
+	none.SetMode(faultproxy.Refuse)
 	ctx, cancel := within(1500 * time.Millisecond)
 	defer cancel()
 	start := time.Now()
@@ -278,10 +278,10 @@ func TestTooLarge(t *testing.T) {
 // Concurrent calls of Session.Close each honor their own deadline.
 func TestConcurrentSessionClose(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
-	proxy := dcstest.NewProxy(t, e.Addrs()[0])
+	proxy := faultproxy.New(t, e.Addrs()[0])
 	s := open(t, zookeeper.Config{Hosts: []string{proxy.Addr()}})
 	ses := session(t, s, 8*time.Second)
-	proxy.SetMode(dcstest.BlackHole)
+	proxy.SetMode(faultproxy.BlackHole)
 	first := make(chan error, 1)
 	ctx, cancel := within(2 * time.Second)
 	defer cancel()

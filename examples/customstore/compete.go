@@ -59,6 +59,8 @@ func (m *member) runCycle(ctx context.Context) {
 }
 
 func (m *member) stepLease(ctx context.Context, sent time.Duration) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, m.ttl/2)
+	defer cancel()
 	if m.session == nil {
 		if m.session, err = m.store.OpenSession(ctx, m.ttl); err != nil {
 			return err

@@ -8,7 +8,7 @@
 // only public packages. To run a full node, pass the same Store to ha.Config, as examples/embed does with etcd:
 //
 //	store, err := Open(ctx, dsn, "/service/orders")
-//	node, err := ha.New(ha.Config{Store: dcs.NewClient(store, nil), ...})
+//	node, err := ha.New(ha.Config{Store: store, ...})
 //
 // # Limitations
 //
@@ -30,8 +30,6 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-
-	"github.com/pgregent/pgregent/dcs"
 )
 
 func main() {
@@ -44,7 +42,7 @@ func main() {
 	store, err := Open(ctx, *dsn, "/service/demo")
 	if err == nil {
 		defer store.Close()
-		err = competeForLease(ctx, dcs.NewClient(store, &dcs.ClientOptions{Timeout: *ttl / 4}), *name, *ttl, os.Stdout)
+		err = competeForLease(ctx, store, *name, *ttl, os.Stdout)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "customstore:", err)

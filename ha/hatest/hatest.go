@@ -38,11 +38,11 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -84,7 +84,7 @@ type Cluster struct {
 	t       testing.TB
 	options Options
 	clock   dcs.Clock
-	dcs     *memory.Server
+	dcs     *faultydcs.Server
 	members []*member
 }
 
@@ -94,7 +94,7 @@ type member struct {
 	stateDir  string
 	postgres  *fakepg.Fake
 	guard     *fencetest.Guard
-	store     *memory.Store
+	store     *faultydcs.Store
 	bootCount int
 
 	node   *ha.Node
@@ -119,7 +119,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	o.REST.Username, o.REST.Password = apiUser, apiUser
 	synctest.Wait() // panics outside a bubble, before anything is started
 	c := &Cluster{t: t, options: o, clock: dcs.ProcessClock()}
-	c.dcs = memory.NewServer(c.clock)
+	c.dcs = faultydcs.NewServer(c.clock)
 	for i := range cmp.Or(o.Members, 3) {
 		m := &member{
 			name:     fmt.Sprintf("pg%d", i+1),

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 // isConnected reports whether the member can reach the DCS and other connected members.
@@ -17,7 +17,7 @@ func (m *member) isConnected() bool { return !m.killed.Load() && !m.partitioned.
 func (m *member) updateDCSConnection() {
 	m.store.Clear()
 	if !m.isConnected() {
-		m.store.Inject(memory.Refuse, 0)
+		m.store.Inject(faultydcs.Refuse, 0)
 	}
 }
 

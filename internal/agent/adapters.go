@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/problem"
@@ -84,7 +85,7 @@ func (s storeAdapter) OpenSession(ctx context.Context, ttl time.Duration) (dcs.S
 
 func (s storeAdapter) Limits() dcs.Limits { return s.client.Limits() }
 
-func (s storeAdapter) Stats() dcs.Stats { return s.client.Stats() }
+func (s storeAdapter) Stats() dcsclient.Stats { return s.client.Stats() }
 
 func (s storeAdapter) Problems() []problem.Problem { return s.client.Problems() }
 

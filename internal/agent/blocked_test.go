@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -35,7 +35,7 @@ func TestLastingAbsenceOfLeaderIsDiagnosed(t *testing.T) {
 		defer b.stop()
 		b.until("the cluster is healthy", 20*time.Second, b.healthy)
 
-		b.nodes["a"].store.Inject(memory.Hang, 0)
+		b.nodes["a"].store.Inject(faultydcs.Hang, 0)
 		b.awaitDiagnosis(b.nodes["b"], problemcode.NoLeader, "nofailover")
 		require.NotEmpty(t, linesWith("condition=dcs_unreachable", b.nodes["a"]))
 

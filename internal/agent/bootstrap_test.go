@@ -12,10 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
@@ -63,12 +64,12 @@ func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
 			b, other := failingBootstrap(t, nil)
 			defer b.stop()
 			a := b.nodes["a"]
-			a.store.Inject(memory.LoseReply, 0, dcs.CallCommit)
+			a.store.Inject(faultydcs.LoseReply, 0, dcsclient.CallCommit)
 			b.until("the data directory is initialized", 10*time.Second, func() bool {
 				return b.absent(lease.KeyLeader, "initialize", "config")
 			})
 			if early {
-				a.store.Inject(memory.Hang, 0, dcs.CallRead)
+				a.store.Inject(faultydcs.Hang, 0, dcsclient.CallRead)
 				b.nodes["b"] = other
 				b.start("b")
 				b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == other })
@@ -108,7 +109,7 @@ func TestStopAfterFailedBootstrapDuringDCSOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := failingBootstrap(t, nil)
 		a := b.nodes["a"]
-		a.store.Inject(memory.Hang, 0)
+		a.store.Inject(faultydcs.Hang, 0)
 		<-time.After(20 * time.Second)
 		a.cancel()
 		asked := time.Now()
@@ -128,7 +129,7 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 		b, _ := failingBootstrap(t, nil)
 		defer b.stop()
 		a := b.nodes["a"]
-		a.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
+		a.store.Inject(faultydcs.LoseRequest, 0, dcsclient.CallCommit)
 		b.until("the agent waits for the DCS", 20*time.Second, func() bool {
 			return strings.Contains(a.logged.String(), waits)
 		})

@@ -42,6 +42,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
@@ -195,13 +196,13 @@ func New(c Config) (*Node, error) {
 	return newNode(c), nil
 }
 
-// newDCSClient wraps the store in a dcs.Client, so that a custom backend that ignores cancellation cannot block the
+// newDCSClient wraps the store in a dcsclient.Client, so that a custom backend that ignores cancellation cannot block the
 // loop.
-func (c *Config) newDCSClient() *dcs.Client {
-	if client, ok := c.Store.(*dcs.Client); ok {
+func (c *Config) newDCSClient() *dcsclient.Client {
+	if client, ok := c.Store.(*dcsclient.Client); ok {
 		return client
 	}
-	return dcs.NewClient(c.Store, nil)
+	return dcsclient.New(c.Store, nil)
 }
 
 // settingsOptions returns the fields that package settings manages.

@@ -8,10 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // settledBubble returns a healthy cluster of three whose failsafe list, if any, is complete.
@@ -41,13 +42,13 @@ func clientForecast(t *testing.T, b *bubble, lost ...string) health.Forecast {
 }
 
 func TestStatusWhileDCSRejectsWrites(t *testing.T) {
-	for name, fault := range map[string]memory.Fault{"refused": memory.Refuse, "unknown outcome": memory.LoseRequest} {
+	for name, fault := range map[string]faultydcs.Fault{"refused": faultydcs.Refuse, "unknown outcome": faultydcs.LoseRequest} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := settledBubble(t, true)
 				defer b.stop()
 				leader := b.leader()
-				b.server.Inject(fault, 0, dcs.CallCommit)
+				b.server.Inject(fault, 0, dcsclient.CallCommit)
 				b.until("reported", time.Minute, func() bool { return leader.node.Report().DCSWriteError != "" })
 				<-time.After(30 * time.Second)
 				require.Len(t, leader.node.Report().Problems, 1)
@@ -86,7 +87,7 @@ func TestForecastSkipsReplicaWithoutDCS(t *testing.T) {
 		defer b.stop()
 		leader := b.leader()
 		first := b.nodes[clientForecast(t, b, leader.name).Leader]
-		first.store.Inject(memory.Refuse, 0, dcs.CallRead)
+		first.store.Inject(faultydcs.Refuse, 0, dcsclient.CallRead)
 		b.until("reported", time.Minute, func() bool { return first.node.Report().StoreError != "" })
 
 		next := clientForecast(t, b, leader.name).Leader
@@ -106,7 +107,7 @@ func TestForecastReplacesLeaderWithoutDCS(t *testing.T) {
 		b := settledBubble(t, false)
 		defer b.stop()
 		leader := b.leader()
-		leader.store.Inject(memory.Refuse, 0)
+		leader.store.Inject(faultydcs.Refuse, 0)
 		b.until("reported", time.Minute, func() bool { return leader.node.Report().StoreError != "" })
 
 		f := clientForecast(t, b)

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -18,7 +18,7 @@ func TestReinitializeThatCannotStart(t *testing.T) {
 	for reason, arrange := range map[policy.Reason]func(*testing.T, *bubble){
 		policy.ReasonDCSUnreachable: func(_ *testing.T, b *bubble) { b.freeze() },
 		policy.ReasonForeignData: func(t *testing.T, b *bubble) {
-			b.leader().store.Inject(memory.Hang, 0) // It keeps the leader key until its session expires.
+			b.leader().store.Inject(faultydcs.Hang, 0) // It keeps the leader key until its session expires.
 			_, err := b.server.Open("/service/demo").Commit(t.Context(),
 				dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyInitialize, []byte("7999999999999999999"))}})
 			require.NoError(t, err)

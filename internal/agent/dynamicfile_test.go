@@ -13,9 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -106,7 +106,7 @@ func TestHungCopyDoesNotBlockRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, disk := slowCopy(t)
 		n := b.nodes["a"]
-		n.store.Inject(memory.Hang, 0)
+		n.store.Inject(faultydcs.Hang, 0)
 		var deadline time.Time
 		b.until("the primary is fenced", 10*time.Second, func() bool {
 			if r := n.node.Report(); r.IsLeader {

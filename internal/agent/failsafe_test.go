@@ -11,15 +11,16 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // freeze makes the DCS hang for every node.
 func (b *bubble) freeze() {
 	for _, n := range b.nodes {
-		n.store.Inject(memory.Hang, 0)
+		n.store.Inject(faultydcs.Hang, 0)
 	}
 }
 
@@ -154,7 +155,7 @@ func TestLeaderContinuesThenFails(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		old := b.leader()
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		require.Zero(t, b.outage(20*time.Second), b.status())
 		require.Equal(t, old, b.leader())
 		for name := range b.nodes { // Make the others unreachable.
@@ -184,20 +185,20 @@ func TestLeaderContinuesThenFails(t *testing.T) {
 // The DCS serves reads but refuses writes, as when it is full or permissions were revoked, or the reverse. The healthy
 // leader keeps running, because no member can replace it.
 func TestStoreRefusesHalf(t *testing.T) {
-	writes := []dcs.Call{dcs.CallCommit, dcs.CallOpenSession}
+	writes := []dcsclient.Call{dcsclient.CallCommit, dcsclient.CallOpenSession}
 	for name, c := range map[string]struct {
 		failsafe bool
-		fault    memory.Fault
-		calls    []dcs.Call
+		fault    faultydcs.Fault
+		calls    []dcsclient.Call
 		ttl      int
 	}{
-		"writes":                       {true, memory.Refuse, writes, 8},
-		"writes, sessions too":         {true, memory.Refuse, append(writes, dcs.CallRenew), 8},
-		"writes hang":                  {true, memory.Hang, writes, 8},
-		"writes, ttl 4":                {true, memory.Refuse, writes, 4},
-		"writes, Patroni's timings":    {true, memory.Refuse, writes, 30},
-		"reads":                        {true, memory.Refuse, []dcs.Call{dcs.CallRead}, 8},
-		"reads, without failsafe mode": {false, memory.Refuse, []dcs.Call{dcs.CallRead}, 8},
+		"writes":                       {true, faultydcs.Refuse, writes, 8},
+		"writes, sessions too":         {true, faultydcs.Refuse, append(writes, dcsclient.CallRenew), 8},
+		"writes hang":                  {true, faultydcs.Hang, writes, 8},
+		"writes, ttl 4":                {true, faultydcs.Refuse, writes, 4},
+		"writes, Patroni's timings":    {true, faultydcs.Refuse, writes, 30},
+		"reads":                        {true, faultydcs.Refuse, []dcsclient.Call{dcsclient.CallRead}, 8},
+		"reads, without failsafe mode": {false, faultydcs.Refuse, []dcsclient.Call{dcsclient.CallRead}, 8},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -279,7 +280,7 @@ func TestSlowGrantsAfterHungRenewal(t *testing.T) {
 				b.until("healthy", 40*time.Second, b.healthy)
 				b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
 				require.Zero(t, b.outage(20*time.Second+offset))
-				b.leader().store.Inject(memory.Hang, 0, dcs.CallCommit) // The outage begins between a read and the renewal.
+				b.leader().store.Inject(faultydcs.Hang, 0, dcsclient.CallCommit) // The outage begins between a read and the renewal.
 				require.Zero(t, b.outage(2100*time.Millisecond))
 				b.freeze()
 				require.Zero(t, b.outage(20*time.Second))

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -37,7 +38,7 @@ func TestRelease(t *testing.T) {
 		"already released":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.StateReleased}, postgres.ControlShutDown, false, end},
 	} {
 		t.Run(name, func(t *testing.T) {
-			store := memory.NewServer(memory.NewManualClock()).Open("")
+			store := faultydcs.NewServer(memory.NewManualClock()).Open("")
 			c.record.TTL, c.record.Holder = lease.Seconds(8*time.Second), "a"
 			c.record.Metadata = json.RawMessage(`{"promotion":{"timeline":3,"lsn":"0/9","id":"p"},"target":"b"}`)
 			before, err := c.record.Encode()
@@ -72,7 +73,7 @@ func TestRelease(t *testing.T) {
 // A Patroni member has been the leader since, which leaves the lease record unchanged. The end of the former leader's WAL
 // must not pass for the cluster's, because a member that reaches it is promoted regardless of the sync key and its lag.
 func TestReleaseAfterALaterPromotion(t *testing.T) {
-	store := memory.NewServer(memory.NewManualClock()).Open("")
+	store := faultydcs.NewServer(memory.NewManualClock()).Open("")
 	record, err := lease.Record{Epoch: 7, Nonce: "n", State: lease.StateHeld, TTL: lease.Seconds(8 * time.Second), Holder: "a",
 		Metadata: json.RawMessage(`{"promotion":{"timeline":2,"lsn":"0/9","id":"p"}}`)}.Encode()
 	require.NoError(t, err)

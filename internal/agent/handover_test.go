@@ -9,10 +9,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
@@ -41,8 +41,8 @@ func (g *lingering) Stop(ctx context.Context, mode guardapi.Mode) error {
 
 // A lost release is retried immediately, without waiting for the archiver to exit.
 func TestLostReleaseIsSentAgain(t *testing.T) {
-	for name, fault := range map[string]memory.Fault{"request": memory.LoseRequest, "reply": memory.LoseReply,
-		"refused": memory.Refuse} {
+	for name, fault := range map[string]faultydcs.Fault{"request": faultydcs.LoseRequest, "reply": faultydcs.LoseReply,
+		"refused": faultydcs.Refuse} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBubble(t)
@@ -58,7 +58,7 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 					s.beforeStop = func(context.Context) error {
 						// Let the cycle publish, so that the next transaction is the release.
 						<-time.After(50 * time.Millisecond)
-						old.store.Inject(fault, 1, dcs.CallCommit)
+						old.store.Inject(fault, 1, dcsclient.CallCommit)
 						return nil
 					}
 				})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
@@ -87,7 +87,7 @@ func TestFailoverIsOneWarning(t *testing.T) {
 				<-time.After(20 * time.Second)
 
 				old, survivors := b.leader(), b.others()
-				old.store.Inject(memory.Hang, 0)
+				old.store.Inject(faultydcs.Hang, 0)
 				b.down.set(true, old.name)
 				b.until("another member is the leader", 30*time.Second, func() bool {
 					return b.leader() != nil && b.leader() != old

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // A second Run fails immediately and does not affect the first.
@@ -34,7 +34,7 @@ func TestStopWhileTheStoreRefuses(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
 		for _, n := range b.nodes {
-			n.store.Inject(memory.Refuse, 0, dcs.CallRead, dcs.CallCommit, dcs.CallOpenSession, dcs.CallRenew)
+			n.store.Inject(faultydcs.Refuse, 0, dcsclient.CallRead, dcsclient.CallCommit, dcsclient.CallOpenSession, dcsclient.CallRenew)
 		}
 		<-time.After(4 * time.Second) // a renewal is overdue
 		began := time.Now()

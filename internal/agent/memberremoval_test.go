@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -154,7 +154,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 				synctest.Wait()
 				leader.guard.SimulateRestart("rebooted")
 				for _, n := range []*bubbleNode{leader, r.gone} {
-					n.store.Inject(memory.Hang, 0)
+					n.store.Inject(faultydcs.Hang, 0)
 					b.down.set(true, n.name)
 				}
 				r.request()

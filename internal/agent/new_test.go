@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -19,7 +19,7 @@ func complete() agent.Config {
 	fake := fakepg.NewFake()
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
-	return agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), Postgres: fake}
+	return agent.Config{Name: "a", Scope: "demo", Store: faultydcs.NewServer(dcs.ProcessClock()).Open("/service/demo"), Postgres: fake}
 }
 
 // New rejects an invalid Bootstrap and names the invalid keys.

@@ -25,7 +25,6 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/peers"
@@ -33,6 +32,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
@@ -63,7 +63,7 @@ func (h *hosts) count() (n int) {
 type bubble struct {
 	t      *testing.T
 	clock  dcs.Clock
-	server *memory.Server
+	server *faultydcs.Server
 	nodes  map[string]*bubbleNode
 	// bootstrap is the dynamic configuration that the cluster is created with.
 	bootstrap map[string]any
@@ -76,7 +76,7 @@ type bubbleNode struct {
 	name   string
 	fake   *fakepg.Fake
 	guard  *fencetest.Guard
-	store  *memory.Store
+	store  *faultydcs.Store
 	node   *agent.Node
 	cancel context.CancelFunc
 	done   chan error
@@ -176,7 +176,7 @@ func newBubble(t *testing.T, names ...string) *bubble {
 
 func newBubbleWith(t *testing.T, bootstrap map[string]any, names ...string) *bubble {
 	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}, bootstrap: bootstrap}
-	b.server = memory.NewServer(b.clock)
+	b.server = faultydcs.NewServer(b.clock)
 	b.join(names...)
 	for _, name := range names {
 		b.start(name)
@@ -370,7 +370,7 @@ func TestLeaderCutFromTheStore(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		var ended, began time.Time
 		b.until("another member is the leader", 30*time.Second, func() bool {
 			if ended.IsZero() && !old.fake.WriteWAL(1) {
@@ -429,7 +429,7 @@ func TestNewRefuses(t *testing.T) {
 		"Config.StateDir"} {
 		require.ErrorContains(t, err, field)
 	}
-	var store *memory.Store // as from an Open whose error was ignored
+	var store *faultydcs.Store // as from an Open whose error was ignored
 	var server *fakepg.Fake
 	var scripts *bubbleScripts
 	_, err = agent.New(agent.Config{Name: "a", Scope: "demo", Store: store, Postgres: server, Scripts: scripts,
@@ -450,7 +450,7 @@ func TestGuardReceivesAddresses(t *testing.T) {
 	fake := fakepg.NewFake()
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
-	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
+	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: faultydcs.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
 		Callbacks: []callbacks.Callback{callbacks.With(wrapped, callbacks.Options{ReapplyOnRenewal: true})}})
 	require.NoError(t, err)
@@ -495,7 +495,7 @@ type decorated struct{ postgres.Controller }
 // A wrapped Controller still supplies the paths that the guard needs. One without them is rejected.
 func TestDecoratedController(t *testing.T) {
 	fake := fakepg.NewFake()
-	c := agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
+	c := agent.Config{Name: "a", Scope: "demo", Store: faultydcs.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: decorated{fake}}
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})

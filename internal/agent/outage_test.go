@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -182,7 +182,7 @@ func TestNoLeaderIsReported(t *testing.T) {
 		for _, n := range b.nodes {
 			b.down.set(true, n.name) // Partition all members.
 			if n != left {
-				n.store.Inject(memory.Hang, 0)
+				n.store.Inject(faultydcs.Hang, 0)
 			}
 		}
 		b.until("the problem is reported", time.Minute, func() bool { return left.reports(problemcode.NoLeader, "votes") })

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
@@ -143,7 +143,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
 			n := b.nodes[name]
-			crash[name] = &crashing{Fake: n.fake, then: func() { n.store.Inject(memory.Hang, 0) }}
+			crash[name] = &crashing{Fake: n.fake, then: func() { n.store.Inject(faultydcs.Hang, 0) }}
 			n.control = crash[name]
 		}
 		fakepg.ConnectPeers(fakes)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -45,7 +45,7 @@ func TestRewindWithoutEffect(t *testing.T) {
 		old, other := b.leader(), b.replica()
 		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
 		require.True(t, old.fake.WriteWAL(1000))
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
 		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 		old.store.Clear()
@@ -81,7 +81,7 @@ func TestBaseBackupIsNotLoggedAsRewind(t *testing.T) {
 		old, other := b.leader(), b.replica()
 		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = true })
 		require.True(t, old.fake.WriteWAL(1000))
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
 		other.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
 		old.store.Clear()

@@ -14,10 +14,11 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -184,7 +185,7 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 			return old.scripts.stops == 1
 		})
 		require.True(t, old.fake.WriteWAL(1), "the server still runs")
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		var deadline time.Time
 		b.until("the primary is fenced", 10*time.Second, func() bool {
 			if r := old.node.Report(); r.IsLeader {
@@ -326,7 +327,7 @@ func TestReleasedNodeIsNotPrimary(t *testing.T) {
 			s.beforeStop = func(context.Context) error {
 				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
-				old.store.Inject(memory.DropResponse, 1, dcs.CallCommit)
+				old.store.Inject(faultydcs.DropResponse, 1, dcsclient.CallCommit)
 				return nil
 			}
 		})
@@ -353,14 +354,14 @@ func TestRefusedIsNoLeader(t *testing.T) {
 				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
 				close(asked)
-				refuses.store.Inject(memory.DropResponse, 1, dcs.CallCommit)
+				refuses.store.Inject(faultydcs.DropResponse, 1, dcsclient.CallCommit)
 				return errors.New("exit status 1")
 			}
 		})
 		b.ask(old.name, refuses.name)
 		<-asked
 		<-time.After(time.Second) // The release is applied, and its response is pending.
-		refuses.store.Inject(memory.Hang, 0, dcs.CallRead)
+		refuses.store.Inject(faultydcs.Hang, 0, dcsclient.CallRead)
 		for range 5000 {
 			require.False(t, refuses.node.Report().IsLeader)
 			<-time.After(time.Millisecond)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -152,7 +152,7 @@ func TestSlotsOfLostLeader(t *testing.T) {
 			c, err := old.node.ReadCluster(t.Context())
 			return err == nil && c.Status.Slots["l"] == ahead
 		})
-		old.store.Inject(memory.Hang, 0)
+		old.store.Inject(faultydcs.Hang, 0)
 		b.down.set(true, old.name)
 		b.until("another member is the leader", time.Minute, func() bool { return b.leader() != nil && b.leader() != old })
 		next := b.leader()

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -27,7 +27,7 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 
 	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{},
 		bootstrap: map[string]any{"standby_cluster": map[string]any{"host": "far"}}}
-	b.server = memory.NewServer(b.clock)
+	b.server = faultydcs.NewServer(b.clock)
 	fakes := map[string]*fakepg.Fake{cluster.RemotePrimary: far}
 	for _, name := range names {
 		fakes[name] = b.make(name)

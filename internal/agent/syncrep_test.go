@@ -12,11 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -114,14 +115,14 @@ func TestStandbyStepsOut(t *testing.T) {
 
 // delayedSyncStore is a store that delays one write of the sync key.
 type delayedSyncStore struct {
-	*memory.Store
+	*faultydcs.Store
 	next atomic.Bool
 }
 
 func (s *delayedSyncStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == cluster.KeySync }) &&
 		s.next.CompareAndSwap(true, false) {
-		s.Inject(memory.DelayRequest, 1, dcs.CallCommit)
+		s.Inject(faultydcs.DelayRequest, 1, dcsclient.CallCommit)
 	}
 	return s.Store.Commit(ctx, txn)
 }

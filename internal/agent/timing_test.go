@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
@@ -117,7 +117,7 @@ func (s *shortSessions) Limits() dcs.Limits {
 func TestTTLBeyondTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}}
-		b.server = memory.NewServer(b.clock)
+		b.server = faultydcs.NewServer(b.clock)
 		fakes := map[string]*fakepg.Fake{}
 		for _, name := range []string{"a", "b"} {
 			fakes[name] = b.make(name)

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -104,7 +104,7 @@ func TestUnpreparedResumesAfterOwnPromotion(t *testing.T) {
 		a.fake.FailMethod("PrepareCluster", errors.New("the server was stopped"))
 		b.start("a")
 		b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
-		a.store.Inject(memory.Hang, 0)
+		a.store.Inject(faultydcs.Hang, 0)
 		b.until("the member is a standby", time.Minute, func() bool {
 			s := a.node.Report().Server
 			return s.Responding && s.Role == postgres.RoleReplica

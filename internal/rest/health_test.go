@@ -11,8 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -151,9 +151,9 @@ func TestMetricNames(t *testing.T) {
 	n.report.Fence.Mechanisms = []string{"deadline", "kernel-timer"}
 	n.report.Histograms = map[string]Histogram{`phase_seconds{operation="failover",phase="promote"}`: {
 		Bounds: []float64{0.1, 1}, Counts: []uint64{2, 1, 1}, Sum: 3.5}}
-	n.report.Store = &dcs.Stats{Calls: map[dcs.Call]dcs.CallStats{dcs.CallRead: {
-		Outcomes: map[dcs.Outcome]uint64{dcs.OutcomeDone: 7},
-		Latency:  dcs.Latency{Bounds: []time.Duration{time.Millisecond}, Counts: []uint64{6, 1}, Sum: time.Second}}}}
+	n.report.Store = &dcsclient.Stats{Calls: map[dcsclient.Call]dcsclient.CallStats{dcsclient.CallRead: {
+		Outcomes: map[dcsclient.Outcome]uint64{dcsclient.OutcomeDone: 7},
+		Latency:  dcsclient.Latency{Bounds: []time.Duration{time.Millisecond}, Counts: []uint64{6, 1}, Sum: time.Second}}}}
 	_, body, _ := call(n, Options{}, "GET", "/metrics", "")
 	var got []string
 	for line := range strings.Lines(body) {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -125,7 +125,7 @@ func diskMetrics() []Metric {
 
 // dcsMetrics returns the metrics on DCS calls: their outcomes and latency.
 func dcsMetrics() []Metric {
-	calls := func(r *Report, each func(name string, c dcs.CallStats)) {
+	calls := func(r *Report, each func(name string, c dcsclient.CallStats)) {
 		if r.Store == nil {
 			return
 		}
@@ -137,7 +137,7 @@ func dcsMetrics() []Metric {
 		Name: "pgregent_dcs_calls_total", Kind: "counter", Help: "Number of DCS calls, by outcome.",
 		Labels: []string{"call", "outcome"},
 		collect: func(r *Report, _ time.Time) (all []Sample) {
-			calls(r, func(name string, c dcs.CallStats) {
+			calls(r, func(name string, c dcsclient.CallStats) {
 				for _, outcome := range slices.Sorted(maps.Keys(c.Outcomes)) {
 					all = append(all, Sample{Labels: []string{name, string(outcome)},
 						Value: float64(c.Outcomes[outcome])})
@@ -149,7 +149,7 @@ func dcsMetrics() []Metric {
 		Name: "pgregent_dcs_call_seconds", Kind: "histogram",
 		Help: "Duration of DCS calls, including failed ones.", Labels: []string{"call"},
 		collect: func(r *Report, _ time.Time) (all []Sample) {
-			calls(r, func(name string, c dcs.CallStats) {
+			calls(r, func(name string, c dcsclient.CallStats) {
 				h := Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}
 				for _, b := range c.Latency.Bounds {
 					h.Bounds = append(h.Bounds, b.Seconds())

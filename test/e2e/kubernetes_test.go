@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -40,7 +40,7 @@ func TestKubernetesOutage(t *testing.T) {
 	}
 	late := func(by time.Duration) {
 		for _, d := range c.Nodes {
-			d.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: by})
+			d.DCSProxy.SetFaults(faultproxy.Faults{ReplyDelay: by})
 		}
 	}
 	for _, fault := range []struct {
@@ -83,7 +83,7 @@ func TestKubernetesDeletedLeader(t *testing.T) {
 		StoreType: "kubernetes", Scope: "demo", Kubernetes: &rig.Kubernetes{Cluster: api}, ProxyDCS: true})
 	c.StartAll()
 	old := c.AwaitReady()
-	old.DCSProxy.SetMode(dcstest.Refuse)
+	old.DCSProxy.SetMode(faultproxy.Refuse)
 	const pods = "namespaces/demo/pods"
 	api.MustRequest(http.MethodPatch, pods+"/"+old.Name, map[string]any{"metadata": map[string]any{"labels": nil}}, nil)
 	require.False(t, rig.Await(10*time.Second, func() bool { return !old.IsPrimary() }), // ttl is 8 s

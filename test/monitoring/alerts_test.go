@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -61,7 +61,7 @@ func TestAlerts(t *testing.T) {
 		{"DCS writes fail", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
-				n.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
+				n.store.Inject(faultydcs.LoseRequest, 0, dcsclient.CallCommit)
 			}
 			c.advance(5 * time.Minute)
 		}, map[string]int{critical: 4, "PgregentLeaseRenewalsFailing": 1}},
@@ -119,7 +119,7 @@ func TestAlerts(t *testing.T) {
 func dcsOutage(c *testCluster) {
 	c.advance(5 * time.Minute)
 	for _, n := range c.nodes {
-		n.store.Inject(memory.Hang, 0)
+		n.store.Inject(faultydcs.Hang, 0)
 	}
 	c.advance(10 * time.Minute)
 }

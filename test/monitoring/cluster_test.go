@@ -17,13 +17,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
@@ -46,7 +46,7 @@ type node struct {
 	handler http.Handler
 	fake    *fakepg.Fake
 	guard   *guard
-	store   *memory.Store
+	store   *faultydcs.Store
 	lost    bool // the machine has failed
 	cancel  context.CancelFunc
 	done    chan error
@@ -71,7 +71,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 	c := &testCluster{nodes: map[string]*node{}, series: series{}}
 	synctest.Test(t, func(t *testing.T) {
 		clock, fakes := dcs.ProcessClock(), map[string]*fakepg.Fake{}
-		server := memory.NewServer(clock)
+		server := faultydcs.NewServer(clock)
 		c.t, c.began = t, time.Now()
 		for _, name := range []string{"pg1", "pg2", "pg3"} {
 			fake := fakepg.NewFake()
@@ -186,7 +186,7 @@ func (c *testCluster) replica() *node {
 // lose simulates the failure of a node's machine.
 func (c *testCluster) lose(n *node) {
 	n.lost = true
-	n.store.Inject(memory.Hang, 0)
+	n.store.Inject(faultydcs.Hang, 0)
 	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
 }
 

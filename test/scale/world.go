@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
@@ -80,7 +81,7 @@ func (w *clusterSet) openMember(ctx context.Context, m *member, addr, prefix, di
 	if err != nil {
 		return err
 	}
-	m.store = &timedStore{Store: dcs.NewClient(store, nil), samples: w.samples, loopWait: w.loopWait}
+	m.store = &timedStore{Store: dcsclient.New(store, nil), samples: w.samples, loopWait: w.loopWait}
 	clock := dcs.Boottime()
 	m.node, err = agent.New(agent.Config{
 		Name: m.name, Scope: prefix, APIURL: "http://" + m.name + "/patroni",

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.
@@ -34,7 +35,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcs.NewClient(s, &dcs.ClientOptions{Timeout: 5 * time.Second})
+		return dcsclient.New(s, &dcsclient.Options{Timeout: 5 * time.Second})
 	})
 	h.Sessions = 1000
 	h.Restart = func(testing.TB) {

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 	"github.com/pgregent/pgregent/internal/testing/testserver/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // The suite runs through a Client, like the HA loop. The servers share their data, and are killed and frozen in turn.
@@ -30,7 +31,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcs.NewClient(s, &dcs.ClientOptions{Timeout: 10 * time.Second})
+		return dcsclient.New(s, &dcsclient.Options{Timeout: 10 * time.Second})
 	})
 	h.Restart = func(testing.TB) {
 		var all sync.WaitGroup

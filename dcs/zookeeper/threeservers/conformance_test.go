@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 	"github.com/pgregent/pgregent/internal/testing/testserver/zookeeperserver"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.
@@ -27,7 +28,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcs.NewClient(s, &dcs.ClientOptions{Timeout: 5 * time.Second})
+		return dcsclient.New(s, &dcsclient.Options{Timeout: 5 * time.Second})
 	})
 	h.Restart = func(testing.TB) {
 		for i := range servers {

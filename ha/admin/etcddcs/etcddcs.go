@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/configfile/etcdsection"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // Backend returns the backend for the etcd3 section.
@@ -25,6 +26,6 @@ func Backend() admin.Backend {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", section, err)
 		}
-		return dcs.NewClient(store, nil), nil
+		return dcsclient.New(store, nil), nil
 	}}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -297,7 +298,7 @@ func (s *Store) ClearFailoverTxn(why string) dcs.Txn {
 	}
 }
 
-// Client is the part of dcs.Client that the node uses.
+// Client is the part of dcsclient.Client that the node uses.
 type Client interface {
 	// Cached is dcs.Store.Cached.
 	Cached() (snap dcs.Snapshot, age time.Duration, ok bool)
@@ -310,7 +311,7 @@ type Client interface {
 	// Limits is dcs.Store.Limits.
 	Limits() dcs.Limits
 	// Stats returns the client's counters.
-	Stats() dcs.Stats
+	Stats() dcsclient.Stats
 	// Problems returns the problems that the DCS backend reports.
 	Problems() []problem.Problem
 }

@@ -8,13 +8,14 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 // One member acquires the lease. Another can acquire it only after the record has been unchanged for a full TTL.
 func Example() {
 	ctx := context.Background()
 	clock := memory.NewManualClock()
-	store := memory.NewServer(clock).Open("/service/orders")
+	store := faultydcs.NewServer(clock).Open("/service/orders")
 	const ttl = 8 * time.Second
 
 	join := func(name string) (*lease.Lease, dcs.Session) {

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 )
 
 func TestQuorums(t *testing.T) {
@@ -42,7 +43,7 @@ func TestQuorums(t *testing.T) {
 // holding returns a holder h with the given failsafe list, and a candidate k.
 func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *member) {
 	clock := memory.NewManualClock()
-	srv := memory.NewServer(clock)
+	srv := faultydcs.NewServer(clock)
 	h, k := newMember(t, clock, srv, "h", "nonce-h"), newMember(t, clock, srv, "k", "nonce-k")
 	require.NoError(t, h.take(true))
 	h.lease.SetFailsafe(true, 0)
@@ -65,7 +66,7 @@ func (m *member) list() lease.FailsafeList {
 
 func TestListChangesOneAtATime(t *testing.T) {
 	clock := memory.NewManualClock()
-	h := newMember(t, clock, memory.NewServer(clock), "h", "n")
+	h := newMember(t, clock, faultydcs.NewServer(clock), "h", "n")
 	require.NoError(t, h.take(true))
 	var seen []string
 	step := func(want lease.FailsafeList) {
@@ -275,7 +276,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	k.lease.AddVotes(b.Version, "e")
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 
-	fresh := newMember(t, clock, memory.NewServer(clock), "z", "nonce-z")
+	fresh := newMember(t, clock, faultydcs.NewServer(clock), "z", "nonce-z")
 	fresh.lease.SetFailsafe(true, 0)
 	fresh.observe()
 	clock.Advance(ttl)

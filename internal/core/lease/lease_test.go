@@ -12,20 +12,22 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // member is one node's protocol state on an in-memory DCS. All members share a clock.
 type member struct {
 	t       *testing.T
 	clock   *memory.ManualClock
-	store   *memory.Store
+	store   *faultydcs.Store
 	lease   *lease.Lease
 	session dcs.Session
 }
 
 const ttl = 8 * time.Second
 
-func newMember(t *testing.T, clock *memory.ManualClock, srv *memory.Server, name, nonce string) *member {
+func newMember(t *testing.T, clock *memory.ManualClock, srv *faultydcs.Server, name, nonce string) *member {
 	m := &member{t: t, clock: clock, store: srv.Open("/service/test")}
 	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce})
 	m.lease.SetConfiguredTTL(ttl)
@@ -101,9 +103,9 @@ func (m *member) value(key string) string {
 	return string(it.Value)
 }
 
-func pair(t *testing.T) (*memory.ManualClock, *memory.Server, *member, *member) {
+func pair(t *testing.T) (*memory.ManualClock, *faultydcs.Server, *member, *member) {
 	clock := memory.NewManualClock()
-	srv := memory.NewServer(clock)
+	srv := faultydcs.NewServer(clock)
 	return clock, srv, newMember(t, clock, srv, "a", "nonce-a"), newMember(t, clock, srv, "b", "nonce-b")
 }
 
@@ -260,7 +262,7 @@ func TestUnknownRenewal(t *testing.T) {
 	require.NoError(t, a.take(true))
 	before := a.lease.Deadline()
 	clock.Advance(time.Second)
-	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
+	a.store.Inject(faultydcs.LoseReply, 1, dcsclient.CallCommit)
 	deadline, err := a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
 	require.Zero(t, deadline)
@@ -276,7 +278,7 @@ func TestUnknownRenewal(t *testing.T) {
 // R4: an acquisition with an unknown outcome opens no epoch, and is repeated at once under R4c.
 func TestUnknownAcquisition(t *testing.T) {
 	_, _, a, _ := pair(t)
-	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
+	a.store.Inject(faultydcs.LoseReply, 1, dcsclient.CallCommit)
 	require.ErrorIs(t, a.take(true), dcs.ErrUnknown)
 	_, open := a.lease.LatestEpoch()
 	require.False(t, open)
@@ -300,7 +302,7 @@ func TestRelease(t *testing.T) {
 
 	step, err := a.lease.Release(lease.ProofShutdown, json.RawMessage(`{"target":"b"}`))
 	require.NoError(t, err)
-	a.store.Inject(memory.LoseRequest, 1, dcs.CallCommit)
+	a.store.Inject(faultydcs.LoseRequest, 1, dcsclient.CallCommit)
 	_, err = a.send(step)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
 	a.observe()
@@ -345,7 +347,7 @@ func TestLoweringTTL(t *testing.T) {
 	step, err := a.lease.Renew(clock.Now(), a.session.ID(), 4*time.Second, nil)
 	require.NoError(t, err)
 	require.Equal(t, time.Second+lease.Validity(4*time.Second), step.Shorten)
-	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
+	a.store.Inject(faultydcs.LoseReply, 1, dcsclient.CallCommit)
 	_, err = a.send(step)
 	require.ErrorIs(t, err, dcs.ErrUnknown)
 	require.Equal(t, step.Shorten, a.lease.Deadline(), "the shorter deadline applies, whatever the outcome")
@@ -381,7 +383,7 @@ func TestValidity(t *testing.T) {
 // Applying a transaction's result to a snapshot yields the same state as a later read.
 func TestSnapshotAfter(t *testing.T) {
 	ctx := context.Background()
-	store := memory.NewServer(memory.NewManualClock()).Open("/service/after")
+	store := faultydcs.NewServer(memory.NewManualClock()).Open("/service/after")
 	s, err := store.OpenSession(ctx, ttl)
 	require.NoError(t, err)
 	_, err = store.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("a", []byte("1")), dcs.Put("b", []byte("1")),

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/configfile/etcdsection"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // Backend returns the backend for the embedded_etcd section, for [admin.LoadOptions]. It connects with the member's
@@ -27,7 +28,7 @@ func Backend() admin.Backend {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", section, err)
 		}
-		return dcs.NewClient(store, nil), nil
+		return dcsclient.New(store, nil), nil
 	}}
 }
 

@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/format/versioned"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -38,7 +38,7 @@ var (
 // decides every race.
 type testCluster struct {
 	t       *testing.T
-	store   *memory.Store
+	store   *faultydcs.Store
 	a, b, c *testMember
 }
 
@@ -63,7 +63,7 @@ type testMember struct {
 
 func inCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{t: t, store: memory.NewServer(dcs.ProcessClock()).Open("/service/test")}
+		c := &testCluster{t: t, store: faultydcs.NewServer(dcs.ProcessClock()).Open("/service/test")}
 		defer func() { _ = c.store.Close() }()
 		c.put(cluster.KeyInitialize, []byte("7000000000000000001"))
 		c.put(cluster.KeyLeader, []byte("a"))
@@ -426,7 +426,7 @@ func TestSavedSettingsApplyWithoutDCS(t *testing.T) {
 		for _, m := range c.members() {
 			m.stop()
 		}
-		c.store.Inject(memory.Hang, 100)
+		c.store.Inject(faultydcs.Hang, 100)
 		began := time.Now()
 		c.b.start()
 		require.Equal(t, "one", c.b.command())

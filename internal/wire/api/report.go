@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -113,7 +114,7 @@ type Report struct {
 	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.
 	FailedProbes []feature.ProbeResult
 	// Store holds the DCS client's statistics, or nil if they are unavailable.
-	Store *dcs.Stats
+	Store *dcsclient.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.
 	CertificateExpiry map[string]time.Time
 }

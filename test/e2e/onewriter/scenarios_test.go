@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -157,9 +157,9 @@ func postmasterFrozenAndCut(r *run) error {
 	if err != nil {
 		return err
 	}
-	mode := dcstest.Refuse
+	mode := faultproxy.Refuse
 	if r.rng.IntN(2) == 0 {
-		mode = dcstest.BlackHole
+		mode = faultproxy.BlackHole
 	}
 	r.markFault()
 	r.freeze(pid)
@@ -171,7 +171,7 @@ func postmasterFrozenAndCut(r *run) error {
 // renewalsHeldBack delays every DCS response until the lease that it confirms has almost expired.
 func renewalsHeldBack(r *run) error {
 	r.markFault()
-	r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
+	r.old.DCSProxy.SetFaults(faultproxy.Faults{ReplyDelay: ttl - 200*time.Millisecond})
 	return nil
 }
 
@@ -215,8 +215,8 @@ func (r *run) revoke() error {
 		return err
 	}
 	if r.rng.IntN(2) == 0 {
-		r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
-		defer r.old.DCSProxy.SetFaults(dcstest.Faults{})
+		r.old.DCSProxy.SetFaults(faultproxy.Faults{ReplyDelay: 50 * time.Millisecond})
+		defer r.old.DCSProxy.SetFaults(faultproxy.Faults{})
 		before, _ := r.c.Store.Get("lease")
 		if !rig.Await(failoverTimeout, func() bool {
 			now, err := r.c.Store.Get("lease")
@@ -245,18 +245,18 @@ func revokedAndCut(r *run) error {
 		return err
 	}
 	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, loopWait/2)) // varies the timing of the fault
-	r.old.DCSProxy.SetMode(dcstest.BlackHole)
+	r.old.DCSProxy.SetMode(faultproxy.BlackHole)
 	return nil
 }
 
 // repliesLost lets requests reach the DCS but drops all responses.
 func repliesLost(r *run) error {
-	return r.faultyLink(func() { r.old.DCSProxy.SetMode(dcstest.DropReplies) })
+	return r.faultyLink(func() { r.old.DCSProxy.SetMode(faultproxy.DropReplies) })
 }
 
 // someRepliesLost drops 30% of the response chunks, each with its connection.
 func someRepliesLost(r *run) error {
-	return r.faultyLink(func() { r.old.DCSProxy.SetFaults(dcstest.Faults{ReplyLoss: 0.3}) })
+	return r.faultyLink(func() { r.old.DCSProxy.SetFaults(faultproxy.Faults{ReplyLoss: 0.3}) })
 }
 
 func (r *run) faultyLink(begin func()) error {
@@ -264,8 +264,8 @@ func (r *run) faultyLink(begin func()) error {
 	r.markFault()
 	begin()
 	rig.Await(d, r.failedOver)
-	r.old.DCSProxy.SetFaults(dcstest.Faults{})
-	r.old.DCSProxy.SetMode(dcstest.Pass)
+	r.old.DCSProxy.SetFaults(faultproxy.Faults{})
+	r.old.DCSProxy.SetMode(faultproxy.Pass)
 	r.note("the link was degraded for %v", time.Since(r.fault).Round(time.Millisecond))
 	if !r.failedOver() {
 		r.forceFailover()

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -183,8 +183,8 @@ func (f *testbed) heal() {
 	f.c.HealPartitions()
 	for _, n := range f.c.Nodes {
 		if n.DCSProxy != nil {
-			n.DCSProxy.SetFaults(dcstest.Faults{})
-			n.DCSProxy.SetMode(dcstest.Pass)
+			n.DCSProxy.SetFaults(faultproxy.Faults{})
+			n.DCSProxy.SetMode(faultproxy.Pass)
 		}
 		for _, pid := range n.GuardAndServerPIDs() {
 			_ = syscall.Kill(pid, syscall.SIGCONT)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -105,7 +105,7 @@ func (c *Cluster) NewNode(name string) *Node {
 		e.add(d)
 	}
 	if c.options.ProxyDCS {
-		d.DCSProxy = dcstest.NewProxy(c.T, d.dcsAddrs[0])
+		d.DCSProxy = faultproxy.New(c.T, d.dcsAddrs[0])
 	}
 	d.WriteConfig(c.options.ExtraConfig)
 	c.T.Cleanup(func() { d.Destroy() })

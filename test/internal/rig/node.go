@@ -19,8 +19,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/dcs/dcstest"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/testing/faultproxy"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -31,14 +31,14 @@ type Node struct {
 	Name, ConfigFile, DataDir string
 	Host                      string // IP address
 	PGPort, APIPort           int
-	Command                   []string        // command for Start, without the configuration file
-	ModifyCmd                 func(*exec.Cmd) // if set, modifies the command before it starts
-	DCSProxy                  *dcstest.Proxy  // proxy between the daemon and the DCS, or nil
-	Cmd                       *exec.Cmd       // most recent daemon process; nil if never started
-	Done                      chan struct{}   // closed when the daemon exits
-	dcsAddrs                  []string        // DCS addresses
-	netns                     *Namespace      // network namespace; nil: the test's
-	id                        string          // used in file names; unlike Name, always unique
+	Command                   []string          // command for Start, without the configuration file
+	ModifyCmd                 func(*exec.Cmd)   // if set, modifies the command before it starts
+	DCSProxy                  *faultproxy.Proxy // proxy between the daemon and the DCS, or nil
+	Cmd                       *exec.Cmd         // most recent daemon process; nil if never started
+	Done                      chan struct{}     // closed when the daemon exits
+	dcsAddrs                  []string          // DCS addresses
+	netns                     *Namespace        // network namespace; nil: the test's
+	id                        string            // used in file names; unlike Name, always unique
 }
 
 // WriteConfig writes the node's configuration file, with extra appended. The configuration keeps shared memory that a

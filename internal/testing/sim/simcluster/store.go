@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -316,7 +317,7 @@ func (s *storeClient) Limits() (l dcs.Limits) {
 }
 
 // Stats implements ha.Store.
-func (s *storeClient) Stats() dcs.Stats { return dcs.Stats{} }
+func (s *storeClient) Stats() dcsclient.Stats { return dcsclient.Stats{} }
 
 // Problems implements ha.Store.
 func (s *storeClient) Problems() []problem.Problem { return nil }

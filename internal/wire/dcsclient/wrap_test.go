@@ -1,4 +1,4 @@
-package dcs_test
+package dcsclient_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -40,7 +41,7 @@ func (s embeddingStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs
 
 func TestWrappingLosesNothing(t *testing.T) {
 	backend := cachingStore{memory.NewServer(dcs.ProcessClock()).Open("/service/demo")}
-	client := dcs.NewClient(embeddingStore{backend}, nil)
+	client := dcsclient.New(embeddingStore{backend}, nil)
 	defer func() { _ = client.Close() }()
 
 	snapshot, age, ok := client.Cached()

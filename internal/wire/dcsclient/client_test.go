@@ -1,4 +1,4 @@
-package dcs_test
+package dcsclient_test
 
 import (
 	"context"
@@ -10,11 +10,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // open returns a Client backed by an in-memory store.
-func open(o *dcs.ClientOptions) *dcs.Client {
-	return dcs.NewClient(memory.NewServer(memory.NewManualClock()).Open("p"), o)
+func open(o *dcsclient.Options) *dcsclient.Client {
+	return dcsclient.New(faultydcs.NewServer(memory.NewManualClock()).Open("p"), o)
 }
 
 func TestClientErrorsNameTheOperation(t *testing.T) {
@@ -67,53 +69,6 @@ func TestClientErrorsNameTheOperation(t *testing.T) {
 	}
 }
 
-func TestTxnValidate(t *testing.T) {
-	put := func(keys ...string) (ops []dcs.Op) {
-		for _, k := range keys {
-			ops = append(ops, dcs.Put(k, nil))
-		}
-		return ops
-	}
-	for name, txn := range map[string]dcs.Txn{
-		"empty key":                {Then: put("")},
-		"absolute key":             {Then: put("/a")},
-		"same key twice":           {Then: put("a", "b", "a")},
-		"empty key in If":          {If: []dcs.Cond{{}}},
-		"absolute key in If":       {If: []dcs.Cond{{Key: "/a"}}},
-		"same key twice in If":     {If: []dcs.Cond{{Key: "a"}, {Key: "a", Version: 2}}},
-		"delete with a value":      {Then: []dcs.Op{{Key: "a", Delete: true, Value: []byte("x")}}},
-		"delete bound to sessions": {Then: []dcs.Op{{Key: "a", Delete: true, Session: "x"}}},
-	} {
-		if err := txn.Validate(); !errors.Is(err, dcs.ErrMalformed) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-	good := dcs.Txn{If: []dcs.Cond{{Key: "a"}, {Key: "b"}}, Then: append(put("a", "b/c"), dcs.Delete("d"))}
-	for _, txn := range []dcs.Txn{{}, good} {
-		if err := txn.Validate(); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-func TestLimitsCheck(t *testing.T) {
-	l := dcs.Limits{MaxValue: 3, MaxOps: 2}
-	two := dcs.Txn{If: []dcs.Cond{{Key: "a"}}, Then: []dcs.Op{dcs.Put("a", []byte("abc"))}}
-	if err := l.Check(two); err != nil {
-		t.Error(err)
-	}
-	long := dcs.Txn{Then: []dcs.Op{dcs.Put("a", []byte("abcd"))}}
-	three := dcs.Txn{If: []dcs.Cond{{Key: "a"}, {Key: "b"}}, Then: two.Then}
-	for _, txn := range []dcs.Txn{long, three} {
-		if err := l.Check(txn); !errors.Is(err, dcs.ErrTooLarge) {
-			t.Error(err)
-		}
-		if err := (dcs.Limits{}).Check(txn); err != nil {
-			t.Errorf("without limits: %v", err)
-		}
-	}
-}
-
 // contextIgnoringStore blocks every call until respond is closed.
 type contextIgnoringStore struct {
 	dcs.Store
@@ -154,9 +109,9 @@ func TestClientCallsReturnOnTime(t *testing.T) {
 
 func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 	t.Helper()
-	mem := memory.NewServer(memory.NewManualClock()).Open("p")
+	mem := faultydcs.NewServer(memory.NewManualClock()).Open("p")
 	var s dcs.Store = mem
-	mem.Inject(memory.Hang, 0)
+	mem.Inject(faultydcs.Hang, 0)
 	if ignores {
 		respond := make(chan struct{})
 		defer synctest.Wait()
@@ -164,16 +119,16 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 		mem.Clear()
 		s = contextIgnoringStore{mem, respond}
 	}
-	c := dcs.NewClient(s, &dcs.ClientOptions{Timeout: timeout})
+	c := dcsclient.New(s, &dcsclient.Options{Timeout: timeout})
 	limit := time.Hour
 	if timeout == 0 {
 		limit = time.Second
 	}
-	calls := map[dcs.Call]func(context.Context) error{
-		dcs.CallRead:        func(ctx context.Context) error { _, err := c.Read(ctx); return err },
-		dcs.CallCommit:      func(ctx context.Context) error { _, err := c.Commit(ctx, dcs.Txn{}); return err },
-		dcs.CallWatch:       func(ctx context.Context) error { _, err := c.Watch(ctx); return err },
-		dcs.CallOpenSession: func(ctx context.Context) error { _, err := c.OpenSession(ctx, time.Minute); return err },
+	calls := map[dcsclient.Call]func(context.Context) error{
+		dcsclient.CallRead:        func(ctx context.Context) error { _, err := c.Read(ctx); return err },
+		dcsclient.CallCommit:      func(ctx context.Context) error { _, err := c.Commit(ctx, dcs.Txn{}); return err },
+		dcsclient.CallWatch:       func(ctx context.Context) error { _, err := c.Watch(ctx); return err },
+		dcsclient.CallOpenSession: func(ctx context.Context) error { _, err := c.OpenSession(ctx, time.Minute); return err },
 	}
 	for call, do := range calls {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -183,11 +138,11 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 		if took := time.Since(start); took < time.Second || took > time.Second+10*time.Millisecond {
 			t.Errorf("%s took %v", call, took)
 		}
-		mayHaveHappened := call == dcs.CallCommit || call == dcs.CallOpenSession
+		mayHaveHappened := call == dcsclient.CallCommit || call == dcsclient.CallOpenSession
 		if errors.Is(err, dcs.ErrUnknown) != mayHaveHappened {
 			t.Errorf("%s: %v", call, err)
 		}
-		if !errors.Is(err, context.DeadlineExceeded) && (call != dcs.CallWatch || !errors.Is(err, context.Canceled)) {
+		if !errors.Is(err, context.DeadlineExceeded) && (call != dcsclient.CallWatch || !errors.Is(err, context.Canceled)) {
 			t.Errorf("%s: %v, want the cause to be the deadline", call, err)
 		}
 		if got := c.Stats().Calls[call].Abandoned; (got == 1) != ignores {
@@ -199,9 +154,9 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 // A session that arrives after OpenSession was abandoned is closed instead of lingering for its TTL.
 func TestClientClosesALateSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		srv := memory.NewServer(memory.NewManualClock())
+		srv := faultydcs.NewServer(memory.NewManualClock())
 		respond := make(chan struct{})
-		c := dcs.NewClient(contextIgnoringStore{srv.Open("p"), respond}, &dcs.ClientOptions{Timeout: time.Second})
+		c := dcsclient.New(contextIgnoringStore{srv.Open("p"), respond}, &dcsclient.Options{Timeout: time.Second})
 		if _, err := c.OpenSession(t.Context(), time.Minute); !errors.Is(err, dcs.ErrUnknown) {
 			t.Fatalf("OpenSession: %v", err)
 		}
@@ -216,7 +171,7 @@ func TestClientClosesALateSession(t *testing.T) {
 // The timeout applies to the setup of a watch and must not cancel it later.
 func TestClientWatchOutlivesTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(&dcs.ClientOptions{Timeout: time.Second})
+		c := open(&dcsclient.Options{Timeout: time.Second})
 		ctx, cancel := context.WithCancel(t.Context())
 		wake, err := c.Watch(ctx)
 		if err != nil {
@@ -238,22 +193,22 @@ func TestClientWatchOutlivesTheTimeout(t *testing.T) {
 
 func TestClientStats(t *testing.T) {
 	clock := memory.NewManualClock()
-	mem := memory.NewServer(clock).Open("p")
-	c := dcs.NewClient(slowCommitStore{mem, clock}, &dcs.ClientOptions{Clock: clock})
+	mem := faultydcs.NewServer(clock).Open("p")
+	c := dcsclient.New(slowCommitStore{mem, clock}, &dcsclient.Options{Clock: clock})
 	ctx := t.Context()
 	txn := dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.Put("k", nil)}}
 	for range 3 {
 		_, _ = c.Commit(ctx, txn) // done, conflict, conflict
 	}
-	mem.Inject(memory.LoseReply, 1)
+	mem.Inject(faultydcs.LoseReply, 1)
 	_, _ = c.Commit(ctx, txn)
-	mem.Inject(memory.Refuse, 1)
+	mem.Inject(faultydcs.Refuse, 1)
 	_, _ = c.Commit(ctx, txn)
 	_, _ = c.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("", nil)}})
-	s := c.Stats().Calls[dcs.CallCommit]
-	for outcome, want := range map[dcs.Outcome]uint64{
-		dcs.OutcomeDone: 1, dcs.OutcomeConflict: 2, dcs.OutcomeUnknown: 1, dcs.OutcomeFailed: 2,
-		dcs.OutcomeSessionLost: 0,
+	s := c.Stats().Calls[dcsclient.CallCommit]
+	for outcome, want := range map[dcsclient.Outcome]uint64{
+		dcsclient.OutcomeDone: 1, dcsclient.OutcomeConflict: 2, dcsclient.OutcomeUnknown: 1, dcsclient.OutcomeFailed: 2,
+		dcsclient.OutcomeSessionLost: 0,
 	} {
 		if got, ok := s.Outcomes[outcome]; got != want || !ok {
 			t.Errorf("%s: %d, want %d", outcome, got, want)
@@ -272,7 +227,7 @@ func TestClientStats(t *testing.T) {
 			break
 		}
 	}
-	if n := c.Stats().Calls[dcs.CallRead].Latency.Count(); n != 0 {
+	if n := c.Stats().Calls[dcsclient.CallRead].Latency.Count(); n != 0 {
 		t.Errorf("%d reads were counted", n)
 	}
 }
@@ -315,7 +270,7 @@ func TestClientClassifiesLateReplies(t *testing.T) {
 		{errors.New("connection reset"), true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := dcs.NewClient(lateReplyStore{open(nil), test.backendErr}, &dcs.ClientOptions{Timeout: time.Second})
+			c := dcsclient.New(lateReplyStore{open(nil), test.backendErr}, &dcsclient.Options{Timeout: time.Second})
 			_, err := c.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}})
 			if errors.Is(err, dcs.ErrUnknown) != test.unknown || !errors.Is(err, test.backendErr) {
 				t.Errorf("the backend returned %v, the Client %v", test.backendErr, err)
@@ -352,7 +307,7 @@ func TestClientCancelsFailedWatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w.Store, w.got = open(nil), make(chan context.Context, 1)
-				c := dcs.NewClient(w, &dcs.ClientOptions{Timeout: time.Second})
+				c := dcsclient.New(w, &dcsclient.Options{Timeout: time.Second})
 				ch, err := c.Watch(t.Context(), "k")
 				if err == nil || ch != nil {
 					t.Errorf("Watch returned a channel: %v, and the error %v", ch != nil, err)

@@ -1,4 +1,5 @@
-package dcs
+// Package dcsclient wraps a dcs.Store with timeouts, error context and counters.
+package dcsclient
 
 import (
 	"context"
@@ -7,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -26,38 +28,35 @@ import (
 // An abandoned call may still take effect later, like any request that timed out. If an abandoned OpenSession succeeds,
 // Client closes the session.
 type Client struct {
-	store   Store
+	store   dcs.Store
 	timeout time.Duration
-	clock   Clock
+	clock   dcs.Clock
 	stats   *counters
 }
 
-var _ Store = (*Client)(nil)
+var _ dcs.Store = (*Client)(nil)
 
-// ClientOptions configures a Client. The zero value is valid.
-type ClientOptions struct {
+// Options configures a Client. The zero value is valid.
+type Options struct {
 	// Timeout limits each call, in addition to its context. For Watch it limits only the setup. Zero or less means no
 	// timeout.
 	Timeout time.Duration
 
 	// Clock measures latencies. Nil means a ProcessClock.
-	Clock Clock
+	Clock dcs.Clock
 }
 
-// NewClient returns a Client that wraps s. o may be nil. Closing the Client closes s.
-func NewClient(s Store, o *ClientOptions) *Client {
+// New returns a Client that wraps s. o may be nil. Closing the Client closes s.
+func New(s dcs.Store, o *Options) *Client {
 	c := &Client{store: s, stats: newCounters()}
 	if o != nil {
 		c.timeout, c.clock = o.Timeout, o.Clock
 	}
 	if c.clock == nil {
-		c.clock = ProcessClock()
+		c.clock = dcs.ProcessClock()
 	}
 	return c
 }
-
-// ErrMalformed is returned for a Txn that violates the rules documented on Txn, Cond and Op. Nothing was sent.
-var ErrMalformed = errors.New("the transaction is malformed")
 
 // errNilResult reports a backend that returned neither a result nor an error.
 var errNilResult = errors.New("the backend returned neither a result nor an error")
@@ -65,75 +64,19 @@ var errNilResult = errors.New("the backend returned neither a result nor an erro
 // errAbandoned marks a call that did not return after its context was done.
 var errAbandoned = errors.New("the backend ignored context cancellation")
 
-// Validate checks the rules common to all Stores: keys are not empty and do not begin with '/', no key appears twice in
-// If or twice in Then, and a delete has neither a value nor a session. The error wraps ErrMalformed.
-func (t Txn) Validate() error {
-	for i, c := range t.If {
-		if err := validateKey(c.Key); err != nil {
-			return fmt.Errorf("%w: condition %d: %w", ErrMalformed, i+1, err)
-		}
-		for _, d := range t.If[:i] {
-			if c.Key == d.Key {
-				return fmt.Errorf("%w: duplicate condition on the key %q", ErrMalformed, c.Key)
-			}
-		}
-	}
-	for i, o := range t.Then {
-		if err := validateKey(o.Key); err != nil {
-			return fmt.Errorf("%w: operation %d: %w", ErrMalformed, i+1, err)
-		}
-		if o.Delete && (o.Session != "" || len(o.Value) != 0) {
-			return fmt.Errorf("%w: the delete of %q must not have a value or a session", ErrMalformed, o.Key)
-		}
-		for _, p := range t.Then[:i] {
-			if o.Key == p.Key {
-				return fmt.Errorf("%w: duplicate operation on the key %q", ErrMalformed, o.Key)
-			}
-		}
-	}
-	return nil
-}
-
-func validateKey(key string) error {
-	switch {
-	case key == "":
-		return errors.New("the key is empty")
-	case key[0] == '/':
-		return fmt.Errorf("the key %q begins with '/'; keys are relative to the prefix", key)
-	}
-	return nil
-}
-
-// Check returns an error that wraps ErrMalformed if t is invalid, or ErrTooLarge if t exceeds l.
-func (l Limits) Check(t Txn) error {
-	if err := t.Validate(); err != nil {
-		return err
-	}
-	if n := len(t.If) + len(t.Then); l.MaxOps > 0 && n > l.MaxOps {
-		return fmt.Errorf("%w: %d conditions and operations, the limit is %d", ErrTooLarge, n, l.MaxOps)
-	}
-	for _, o := range t.Then {
-		if l.MaxValue > 0 && len(o.Value) > l.MaxValue {
-			return fmt.Errorf("%w: the value of %q has %d bytes, the limit is %d", ErrTooLarge, o.Key, len(o.Value),
-				l.MaxValue)
-		}
-	}
-	return nil
-}
-
 // Read implements Store.
-func (c *Client) Read(ctx context.Context) (Snapshot, error) {
+func (c *Client) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return runCall(ctx, c, CallRead, callSubject{}, c.store.Read, nil)
 }
 
 // Commit implements Store.
-func (c *Client) Commit(ctx context.Context, txn Txn) (Result, error) {
+func (c *Client) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	subj := callSubject{txn: &txn}
 	if err := c.Limits().Check(txn); err != nil {
 		c.stats.countRejectedLocally(CallCommit)
-		return Result{}, wrapCallError(CallCommit, subj, err)
+		return dcs.Result{}, wrapCallError(CallCommit, subj, err)
 	}
-	return runCall(ctx, c, CallCommit, subj, func(ctx context.Context) (Result, error) {
+	return runCall(ctx, c, CallCommit, subj, func(ctx context.Context) (dcs.Result, error) {
 		return c.store.Commit(ctx, txn)
 	}, nil)
 }
@@ -163,13 +106,13 @@ func (c *Client) Watch(ctx context.Context, keys ...string) (<-chan struct{}, er
 }
 
 // OpenSession implements Store.
-func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (Session, error) {
-	onLateResult := func(s Session) {
+func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	onLateResult := func(s dcs.Session) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
 		defer cancel()
 		_ = s.Close(ctx) // no caller has the session; if this fails, it expires after its TTL
 	}
-	s, err := runCall(ctx, c, CallOpenSession, callSubject{}, func(ctx context.Context) (Session, error) {
+	s, err := runCall(ctx, c, CallOpenSession, callSubject{}, func(ctx context.Context) (dcs.Session, error) {
 		s, err := c.store.OpenSession(ctx, ttl)
 		if s == nil && err == nil {
 			err = errNilResult
@@ -183,7 +126,7 @@ func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (Session, e
 }
 
 // Limits implements Store. The result can change as the backend learns the server's limits.
-func (c *Client) Limits() Limits { return c.store.Limits() }
+func (c *Client) Limits() dcs.Limits { return c.store.Limits() }
 
 // Close implements Store.
 func (c *Client) Close() error {
@@ -197,17 +140,17 @@ func (c *Client) Close() error {
 func (c *Client) Stats() Stats { return c.stats.snapshot() }
 
 // Cached implements Store.
-func (c *Client) Cached() (snap Snapshot, age time.Duration, ok bool) { return c.store.Cached() }
+func (c *Client) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { return c.store.Cached() }
 
 // Backend returns the wrapped Store, for access to backend-specific methods.
-func (c *Client) Backend() Store { return c.store }
+func (c *Client) Backend() dcs.Store { return c.store }
 
 // Problems implements Store.
 func (c *Client) Problems() []problem.Problem { return c.store.Problems() }
 
 // clientSession applies the Client's timeout, error handling and counters to a Session.
 type clientSession struct {
-	Session
+	dcs.Session
 	client *Client
 }
 

@@ -1,4 +1,4 @@
-package dcstest
+package faultproxy
 
 import (
 	"io"
@@ -10,7 +10,7 @@ import (
 
 func TestProxyHoldsRepliesBack(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	c := dial(t, p.Addr())
 	if got := ask(t, c, "one", time.Second); got != "one" {
 		t.Fatalf("without faults: %q", got)
@@ -35,7 +35,7 @@ func TestProxyHoldsRepliesBack(t *testing.T) {
 
 func TestProxyLosesReplies(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	p.SetFaults(Faults{ReplyLoss: 1})
 	if got := ask(t, dial(t, p.Addr()), "one", 5*time.Second); got != "cut" {
 		t.Fatalf("a lost reply: %q", got)
@@ -51,7 +51,7 @@ func TestProxyLosesReplies(t *testing.T) {
 
 func TestProxyHoldsRequestsBack(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	const delay = 200 * time.Millisecond
 	p.SetFaults(Faults{RequestDelay: delay})
 	began := time.Now()
@@ -69,7 +69,7 @@ func TestProxyHoldsRequestsBack(t *testing.T) {
 
 func TestProxyThrottles(t *testing.T) {
 	addr, _ := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	p.SetFaults(Faults{Rate: 100_000})
 	line := strings.Repeat("x", 20_000) // a fifth of a second in each direction
 	began := time.Now()
@@ -83,7 +83,7 @@ func TestProxyThrottles(t *testing.T) {
 
 func TestProxyLosesRequests(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	old, idle := dial(t, p.Addr()), dial(t, p.Addr())
 	ask(t, old, "1", long)
 	ask(t, idle, "2", long)
@@ -91,7 +91,7 @@ func TestProxyLosesRequests(t *testing.T) {
 	if _, err := io.WriteString(idle, "3\n"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(long); lines.Load() != 3; sleep(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 3; <-time.After(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a request before the loss did not arrive")
 		}
@@ -117,7 +117,7 @@ func TestProxyStalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	p := NewProxy(t, l.Addr().String())
+	p := New(t, l.Addr().String())
 	c := dial(t, p.Addr())
 	server, err := l.Accept()
 	if err != nil {
@@ -151,7 +151,7 @@ func TestProxyStalls(t *testing.T) {
 
 func TestProxyHalfCloses(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	c := dial(t, p.Addr())
 	ask(t, c, "1", long)
 	p.SetMode(HalfClose)
@@ -161,7 +161,7 @@ func TestProxyHalfCloses(t *testing.T) {
 	if _, err := io.WriteString(c, "2\n"); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(long); lines.Load() != 2; sleep(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 2; <-time.After(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("data from the client did not arrive")
 		}

@@ -1,4 +1,4 @@
-package dcstest
+package faultproxy
 
 import (
 	"errors"
@@ -87,7 +87,7 @@ func (q *delayQueue) write(b []byte, delay time.Duration, rate int) {
 func (q *delayQueue) run(queue <-chan chunk) {
 	defer close(q.done)
 	for p := range queue {
-		sleep(time.Until(p.dueAt))
+		time.Sleep(time.Until(p.dueAt))
 		if q.link.forwardsOrRecordsLoss(q.direction) {
 			_, _ = q.to.Write(p.data) // the reader detects a closed connection itself
 		}

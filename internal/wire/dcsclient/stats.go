@@ -1,4 +1,4 @@
-package dcs
+package dcsclient
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/dcs"
 )
 
 // Call is a kind of call to a Store or Session. The values are usable as metric labels.
@@ -105,11 +107,11 @@ func outcomeOf(err error) Outcome {
 	switch {
 	case err == nil:
 		return OutcomeDone
-	case errors.Is(err, ErrUnknown): // checked first: it takes precedence over other wrapped errors
+	case errors.Is(err, dcs.ErrUnknown): // checked first: it takes precedence over other wrapped errors
 		return OutcomeUnknown
-	case errors.Is(err, ErrConflict):
+	case errors.Is(err, dcs.ErrConflict):
 		return OutcomeConflict
-	case errors.Is(err, ErrSessionLost):
+	case errors.Is(err, dcs.ErrSessionLost):
 		return OutcomeSessionLost
 	default:
 		return OutcomeFailed

@@ -1,4 +1,4 @@
-package dcs
+package dcsclient
 
 import (
 	"context"
@@ -7,12 +7,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/pgregent/pgregent/dcs"
 )
 
 // callSubject identifies the keys or session of a call. It is formatted only on error.
 type callSubject struct {
 	text string
-	txn  *Txn
+	txn  *dcs.Txn
 }
 
 func (s callSubject) String() string {
@@ -120,7 +122,7 @@ func classifyError(ctx context.Context, call Call, err error) error {
 	case err == nil || !call.mutates() || isOutcomeAlreadyClassified(err):
 		return err
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return fmt.Errorf("%w: %w", ErrUnknown, err)
+		return fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
 	default:
 		return err
 	}
@@ -129,7 +131,7 @@ func classifyError(ctx context.Context, call Call, err error) error {
 // isOutcomeAlreadyClassified reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot
 // change.
 func isOutcomeAlreadyClassified(err error) bool {
-	for _, kind := range [...]error{ErrUnknown, ErrConflict, ErrSessionLost, ErrTooLarge, ErrMalformed, ErrClosed} {
+	for _, kind := range [...]error{dcs.ErrUnknown, dcs.ErrConflict, dcs.ErrSessionLost, dcs.ErrTooLarge, dcs.ErrMalformed, dcs.ErrClosed} {
 		if errors.Is(err, kind) {
 			return true
 		}

@@ -1,4 +1,4 @@
-package dcstest
+package faultproxy
 
 import (
 	"bufio"
@@ -87,7 +87,7 @@ const (
 
 func TestProxyModes(t *testing.T) {
 	addr, lines := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	expect := func(what, got, want string) {
 		t.Helper()
 		if got != want {
@@ -116,7 +116,7 @@ func TestProxyModes(t *testing.T) {
 	p.SetMode(DropReplies)
 	expect("drop replies", ask(t, idle, "4", short), "silence")
 	expect("drop replies", ask(t, idle, "5", short), "silence")
-	for end := time.Now().Add(long); lines.Load() != 6; sleep(time.Millisecond) {
+	for end := time.Now().Add(long); lines.Load() != 6; <-time.After(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d lines arrived, want 6: requests must go through", lines.Load())
 		}
@@ -138,7 +138,7 @@ func TestProxyModes(t *testing.T) {
 // connections waits until the proxy has the given number of client connections.
 func connections(t *testing.T, p *Proxy, want int) {
 	t.Helper()
-	for end := time.Now().Add(long); p.Connections() != want; sleep(time.Millisecond) {
+	for end := time.Now().Add(long); p.Connections() != want; <-time.After(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d connections, want %d", p.Connections(), want)
 		}
@@ -153,7 +153,7 @@ func TestProxyConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	p := NewProxy(t, l.Addr().String())
+	p := New(t, l.Addr().String())
 	c := dial(t, p.Addr())
 	server, err := l.Accept()
 	if err != nil {
@@ -186,7 +186,7 @@ func TestProxyServerDown(t *testing.T) {
 	}
 	addr := l.Addr().String()
 	_ = l.Close()
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	c, err := net.DialTimeout("tcp", p.Addr(), long)
 	if err != nil {
 		return // reset before Dial returned
@@ -199,7 +199,7 @@ func TestProxyServerDown(t *testing.T) {
 
 func TestProxyCloseEndsEverything(t *testing.T) {
 	addr, _ := echo(t)
-	p := NewProxy(t, addr)
+	p := New(t, addr)
 	c := dial(t, p.Addr())
 	if got := ask(t, c, "1", long); got != "1" {
 		t.Fatal(got)

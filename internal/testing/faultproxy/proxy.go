@@ -1,4 +1,5 @@
-package dcstest
+// Package faultproxy is a TCP proxy that injects network faults, for tests.
+package faultproxy
 
 import (
 	"context"
@@ -75,12 +76,12 @@ const (
 	toClient
 )
 
-// NewProxy starts a proxy to the TCP address target, in the mode Pass. It is closed by t.Cleanup.
-func NewProxy(t testing.TB, target string) *Proxy {
+// New starts a proxy to the TCP address target, in the mode Pass. It is closed by t.Cleanup.
+func New(t testing.TB, target string) *Proxy {
 	t.Helper()
 	p := &Proxy{t: t, target: target, addr: "127.0.0.1:0", conns: make(map[*proxyConn]struct{})}
 	if err := p.listen(); err != nil {
-		t.Fatalf("dcstest: proxy to %s: %v", target, err)
+		t.Fatalf("faultproxy: proxy to %s: %v", target, err)
 	}
 	t.Cleanup(p.Close)
 	return p
@@ -175,13 +176,13 @@ func (p *Proxy) listen() error {
 
 // reopenListener reopens the port after Refuse. It retries, because an outgoing connection may be using the port briefly.
 func (p *Proxy) reopenListener() {
-	for end := time.Now().Add(10 * time.Second); ; sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		err := p.listen()
 		if err == nil {
 			return
 		}
 		if time.Now().After(end) {
-			p.t.Errorf("dcstest: proxy to %s: another process took the port while it was closed: %v", p.target, err)
+			p.t.Errorf("faultproxy: proxy to %s: another process took the port while it was closed: %v", p.target, err)
 			return
 		}
 	}

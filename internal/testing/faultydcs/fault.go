@@ -1,4 +1,7 @@
-package memory
+// Package faultydcs is the DCS of package memory with injected faults, for tests. Any number of Stores share one Server,
+// and [Faults.Inject] makes the next calls of one or all of them fail. Calls block only under the Hang and DropResponse
+// faults.
+package faultydcs
 
 import (
 	"context"
@@ -7,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
 // Fault is a simulated failure between a Store and its Server.
@@ -30,7 +34,7 @@ const (
 	Stale
 )
 
-// Errors of this backend. Unless they are wrapped in dcs.ErrUnknown, the call changed nothing.
+// Errors of injected faults. Unless they are wrapped in dcs.ErrUnknown, the call changed nothing.
 var (
 	ErrRefused = errors.New("memory: connection refused")
 	ErrLost    = errors.New("memory: connection lost")
@@ -48,18 +52,18 @@ type Faults struct {
 type faultRule struct {
 	fault          Fault
 	remainingCalls int // remaining calls; 0: unlimited
-	calls          []dcs.Call
-	staleEntries   []entry
+	calls          []dcsclient.Call
+	stale          dcs.Snapshot // all keys of the server
 }
 
 // takeFault consumes and returns the fault that applies to call, or 0. For Stale it also returns the old keys.
-func (f *Faults) takeFault(call dcs.Call) (Fault, []entry) {
+func (f *Faults) takeFault(call dcsclient.Call) (Fault, dcs.Snapshot) {
 	for i := range f.rules {
 		r := &f.rules[i]
 		if len(r.calls) > 0 && !slices.Contains(r.calls, call) {
 			continue
 		}
-		fault, stale := r.fault, r.staleEntries
+		fault, stale := r.fault, r.stale
 		if r.remainingCalls > 0 {
 			if r.remainingCalls--; r.remainingCalls == 0 {
 				f.rules = slices.Delete(f.rules, i, i+1)
@@ -67,7 +71,7 @@ func (f *Faults) takeFault(call dcs.Call) (Fault, []entry) {
 		}
 		return fault, stale
 	}
-	return 0, nil
+	return 0, dcs.Snapshot{}
 }
 
 // Clear removes all faults. Hanging calls return as if their connection were lost. Late requests stay in flight.
@@ -99,13 +103,13 @@ func (f *Faults) hang(ctx context.Context) error {
 
 // Inject applies fault to the next count calls of the given kinds, including calls on sessions. A count of 0 means
 // until Clear, and no kinds means all kinds. If several faults match a call, the one injected first applies.
-func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
+func (f *Faults) Inject(fault Fault, count int, calls ...dcsclient.Call) {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
 	r := faultRule{fault: fault, remainingCalls: count, calls: slices.Clone(calls)}
 	if fault == Stale {
-		f.server.expireSessions()
-		r.calls, r.staleEntries = []dcs.Call{dcs.CallRead}, slices.Clone(f.server.entries)
+		r.calls = []dcsclient.Call{dcsclient.CallRead}
+		r.stale, _ = f.server.Server.Open("").Read(context.Background()) // a new Store cannot fail
 	}
 	f.rules = append(f.rules, r)
 }
@@ -115,7 +119,6 @@ func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 func (s *Store) DeliverLate() int {
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
-	s.server.expireSessions()
 	n := len(s.delayedCalls)
 	for _, perform := range s.delayedCalls {
 		perform()
@@ -125,8 +128,8 @@ func (s *Store) DeliverLate() int {
 }
 
 // noResponseError returns the error of a call that got no response.
-func noResponseError(call dcs.Call, err error) error {
-	if call == dcs.CallRead || call == dcs.CallWatch {
+func noResponseError(call dcsclient.Call, err error) error {
+	if call == dcsclient.CallRead || call == dcsclient.CallWatch {
 		return err
 	}
 	return fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
