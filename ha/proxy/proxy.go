@@ -10,12 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-)
 
-// The defaults of [Config].
-const (
-	DefaultHold   = 30 * time.Second
-	DefaultMaxLag = 16 << 20
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 var (
@@ -48,13 +44,13 @@ func (r Route) String() string {
 type Config struct {
 	// Source provides the topology.
 	Source Source
-	// Hold is how long a new connection waits for a server. Zero means DefaultHold.
+	// Hold is how long a new connection waits for a server. Zero means 30 s.
 	Hold time.Duration
 	// MaxConnections limits the clients of all addresses that the proxy listens on, including those that are held. Further
 	// connections are reset. Zero means no limit.
 	MaxConnections int
 
-	// MaxLag is the highest replay lag, in bytes, of a standby that serves reads. Zero means DefaultMaxLag.
+	// MaxLag is the highest replay lag, in bytes, of a standby that serves reads. Zero means 16 MiB.
 	MaxLag int64
 	// Site is the site whose standbys serve reads, as long as one of them qualifies. Empty means no preference.
 	Site string
@@ -113,8 +109,8 @@ func New(config Config) (*Proxy, error) {
 	case config.MaxLag < 0:
 		return nil, fmt.Errorf("proxy: Config.MaxLag is %d; it must not be negative", config.MaxLag)
 	}
-	config.Hold = cmp.Or(config.Hold, DefaultHold)
-	config.MaxLag = cmp.Or(config.MaxLag, DefaultMaxLag)
+	config.Hold = cmp.Or(config.Hold, topology.DefaultHold)
+	config.MaxLag = cmp.Or(config.MaxLag, topology.DefaultMaxLag)
 	config.Log = cmp.Or(config.Log, slog.Default())
 
 	ctx, stop := context.WithCancel(context.Background())

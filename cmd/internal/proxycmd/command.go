@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 const description = `Forward connections to the cluster's current primary. Run this command on the application's machine.
@@ -76,10 +77,10 @@ func Command(version string) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token, or - for standard input")
 	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
-	f.DurationVar(&o.hold, "hold", proxy.DefaultHold, "how long a new connection waits for a server")
+	f.DurationVar(&o.hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
-	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", proxy.DefaultMaxLag>>20),
+	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
 	f.StringVar(&o.site, "site", "", "prefer the standbys in the site with this `name`")
 	f.BoolVar(&o.readFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")

@@ -1,0 +1,9 @@
+package topology
+
+import "time"
+
+// The defaults of proxy.Config, which the command line shows.
+const (
+	DefaultHold   = 30 * time.Second
+	DefaultMaxLag = 16 << 20
+)
