@@ -133,7 +133,7 @@ func (c *Controller) Promote(ctx context.Context, id string, minTimeline wal.Tim
 }
 
 func (c *Controller) writeHistoryFile(tl wal.Timeline, flag int, text string) error {
-	f, err := os.OpenFile(filepath.Join(c.DataDir, "pg_wal", wal.HistoryFileName(tl)), os.O_WRONLY|os.O_CREATE|flag, 0o600)
+	f, err := os.OpenFile(filepath.Join(c.DataDir, "pg_wal", tl.HistoryFileName()), os.O_WRONLY|os.O_CREATE|flag, 0o600)
 	if err != nil {
 		return err
 	}

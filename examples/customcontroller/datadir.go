@@ -57,7 +57,7 @@ func (c *Controller) readHistory(timeline wal.Timeline) (wal.History, error) {
 	if timeline == 1 {
 		return wal.History{Tip: 1}, nil
 	}
-	text, err := os.ReadFile(c.dataPath("pg_wal/" + wal.HistoryFileName(timeline)))
+	text, err := os.ReadFile(c.dataPath("pg_wal/" + timeline.HistoryFileName()))
 	if err != nil {
 		return wal.History{}, err
 	}
@@ -127,7 +127,7 @@ func (c *Controller) WALEnd(ctx context.Context) (end wal.Position, err error) {
 	}
 	length, lengthErr := strconv.ParseUint(last[1], 10, 32)
 	lsn, lsnErr := wal.ParseLSN(last[2])
-	end.LSN = wal.RecordEnd(lsn, length, control.WALSegmentSize)
+	end.LSN = lsn.RecordEnd(length, control.WALSegmentSize)
 	if size := wal.LSN(control.WALSegmentSize); last[3] == "SWITCH" { // The rest of the segment is unused.
 		end.LSN = (end.LSN + size - 1) / size * size
 	}

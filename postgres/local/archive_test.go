@@ -61,7 +61,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	waits := segment()
 	a.sql("CREATE TABLE public.v AS SELECT 1 AS i")
 	a.eventually("archiving fails", func() bool { return a.sql("SELECT failed_count > 0 FROM pg_stat_archiver") == "t" })
-	require.Equal(t, waits, wal.SegmentName(1, a.Observe(t.Context()).Archived, 16<<20))
+	require.Equal(t, waits, wal.Timeline(1).SegmentName(a.Observe(t.Context()).Archived, 16<<20))
 	b.waitRows(a)
 	a.proc.Kill()
 	// The last segment that a standby received may lack a status file. The first checkpoint after promotion then
@@ -75,7 +75,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	b.eventually("the new timeline's history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
 	history := b.Observe(t.Context()).History
 	// A standby that passed a timeline switch through the archive keeps the incomplete segment of the old timeline.
-	incomplete := wal.SegmentName(1, history.Switches[0].LSN, 16<<20)
+	incomplete := wal.Timeline(1).SegmentName(history.Switches[0].LSN, 16<<20)
 	b.must(os.WriteFile(b.dir.WALFile(incomplete), nil, 0o600))
 	_, err := b.ArchiveInheritedWAL(t.Context(), signaledAt, history)
 	require.FileExists(t, b.dir.Join("pg_wal", "archive_status", incomplete+".done"))

@@ -90,7 +90,7 @@ func (r *backedUpRig) flush() backup.Recovery {
 	r.t.Helper()
 	mark, _, err := r.copier.MarkWAL(r.t.Context())
 	r.must(err)
-	done := r.dir.Join("pg_wal", "archive_status", wal.SegmentName(mark.Timeline, mark.LSN, copiesSegmentSize)+".done")
+	done := r.dir.Join("pg_wal", "archive_status", mark.Timeline.SegmentName(mark.LSN, copiesSegmentSize)+".done")
 	r.eventually("the WAL is archived", func() bool { return fsutil.Exists(done) })
 	branch, err := r.copier.CurrentBranch(r.t.Context())
 	r.must(err)
@@ -214,7 +214,7 @@ func testCopyTargets(t *testing.T, major string) {
 	require.ErrorContains(t, err, "newer backup")
 	_, err = r.create("c", feature.PurposeTest, recovery, backup.Target{Time: r.now()})
 	require.ErrorContains(t, err, "no commit after")
-	missing := wal.SegmentName(1, r.backup.Stop.LSN+3*copiesSegmentSize, copiesSegmentSize)
+	missing := wal.Timeline(1).SegmentName(r.backup.Stop.LSN+3*copiesSegmentSize, copiesSegmentSize)
 	files, _ := filepath.Glob(filepath.Join(r.repoDir, "archive", "*", "*", "*", missing+"*"))
 	r.must(os.Remove(files[0]))
 	_, err = r.create("c", feature.PurposeTest, recovery, backup.Target{})
@@ -348,7 +348,7 @@ func testDetachCopy(t *testing.T, major string) {
 	require.Contains(t, string(autoConf), "7MB")
 	// originalAt returns the cluster's segment that begins at start, without what follows the copy's position.
 	originalAt := func(start wal.LSN) []byte {
-		content, err := os.ReadFile(r.dir.WALFile(wal.SegmentName(1, start, copiesSegmentSize)))
+		content, err := os.ReadFile(r.dir.WALFile(wal.Timeline(1).SegmentName(start, copiesSegmentSize)))
 		r.must(err)
 		clear(content[min(c.Position.LSN-start, copiesSegmentSize):])
 		return content
@@ -356,7 +356,7 @@ func testDetachCopy(t *testing.T, major string) {
 	first, last := r.backup.Stop.LSN&^(copiesSegmentSize-1), c.Position.LSN&^(copiesSegmentSize-1)
 	require.Greater(t, last, first+copiesSegmentSize)
 	for start := first; start <= last; start += copiesSegmentSize {
-		name := wal.SegmentName(1, start, copiesSegmentSize)
+		name := wal.Timeline(1).SegmentName(start, copiesSegmentSize)
 		got, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", name))
 		r.must(err)
 		require.True(t, bytes.Equal(originalAt(start), got), "%s must have the original WAL up to the position, and no more", name)
@@ -371,7 +371,7 @@ func testDetachCopy(t *testing.T, major string) {
 	// The first segment of the new timeline is archived and sent to the standbys. It begins with the WAL of the old one.
 	_, err = r.copier.ForkReplacement(ctx, "c", 2, "test")
 	r.must(err)
-	forked, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", wal.SegmentName(2, last, copiesSegmentSize)))
+	forked, err := os.ReadFile(filepath.Join(d.DataDir, "pg_wal", wal.Timeline(2).SegmentName(last, copiesSegmentSize)))
 	r.must(err)
 	inherited := c.Position.LSN - last
 	require.True(t, bytes.Equal(originalAt(last)[:inherited], forked[:inherited]), "the new timeline must inherit the original WAL")

@@ -33,7 +33,7 @@ func TestCrashInFirstSegment(t *testing.T) {
 	promoted.waitRows(primary)
 	require.NoError(t, promoted.Promote(t.Context(), "abandoned", 0))
 
-	segment := func(timeline wal.Timeline) string { return wal.SegmentName(timeline, lastCommit, segmentSize) }
+	segment := func(timeline wal.Timeline) string { return timeline.SegmentName(lastCommit, segmentSize) }
 	receive := func(r *rig, names ...string) {
 		for _, name := range names {
 			data, err := os.ReadFile(promoted.dir.WALFile(name))
@@ -50,26 +50,26 @@ func TestCrashInFirstSegment(t *testing.T) {
 	}
 
 	for standby, torn := range map[*rig]string{tornCopy: segment(2), tornParent: segment(1)} {
-		receive(standby, wal.HistoryFileName(2), segment(2))
+		receive(standby, wal.Timeline(2).HistoryFileName(), segment(2))
 		lose(standby, torn, page+sectorSize, page+2*sectorSize)
 		standby.start(postgres.RoleReplica, standby.settings(), postgres.Upstream{})
 		require.NoError(t, standby.Promote(t.Context(), "", 0), "a page of %s is torn", torn)
 		require.Equal(t, "1000", standby.sql("SELECT count(*) FROM public.acknowledged"), "a page of %s is torn", torn)
 	}
 
-	receive(abandoned, wal.HistoryFileName(2))
+	receive(abandoned, wal.Timeline(2).HistoryFileName())
 	tornCopy.proc.Kill()
 	for state, upstream := range map[string]*rig{"on timeline 2": promoted, "down": tornCopy} {
 		_, err := abandoned.Configure(t.Context(), abandoned.settings(), postgres.RoleReplica, upstream.asUpstream())
 		require.NoError(t, err)
 		_, err = abandoned.Command(t.Context(), postgres.RoleReplica)
 		require.NoError(t, err)
-		require.FileExists(t, abandoned.dir.WALFile(wal.HistoryFileName(2)), "the upstream is %s", state)
+		require.FileExists(t, abandoned.dir.WALFile(wal.Timeline(2).HistoryFileName()), "the upstream is %s", state)
 	}
 
 	// The leader continues timeline 1.
 	for _, hasSegment := range []bool{true, false} {
-		receive(abandoned, wal.HistoryFileName(2))
+		receive(abandoned, wal.Timeline(2).HistoryFileName())
 		if hasSegment {
 			receive(abandoned, segment(2))
 			lose(abandoned, segment(2), page, segmentSize)
@@ -99,7 +99,7 @@ func TestPromotionStoppedBeforeFirstRecord(t *testing.T) {
 	for _, r := range stopped {
 		r.eventually("the WAL is replayed", func() bool { return r.Observe(ctx).Replayed == fork.LSN })
 		r.proc.Kill()
-		for _, name := range []string{wal.HistoryFileName(2), wal.SegmentName(2, fork.LSN, segmentSize)} {
+		for _, name := range []string{wal.Timeline(2).HistoryFileName(), wal.Timeline(2).SegmentName(fork.LSN, segmentSize)} {
 			data, err := os.ReadFile(promoted.dir.WALFile(name))
 			require.NoError(t, err)
 			if len(data) == segmentSize {
@@ -170,7 +170,7 @@ func TestStreamingAcrossPromotionsInOneSegment(t *testing.T) {
 	require.NoError(t, leader.AppendWAL(ctx, from, end.LSN, data))
 	leader.must(leader.Promote(ctx, "third", 4))
 	for tl := wal.Timeline(2); tl <= 4; tl++ {
-		require.FileExists(t, leader.dir.WALFile(wal.SegmentName(tl, from.LSN, 16<<20)))
+		require.FileExists(t, leader.dir.WALFile(tl.SegmentName(from.LSN, 16<<20)))
 	}
 
 	lagging.streamsFrom(leader)

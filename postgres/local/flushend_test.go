@@ -35,7 +35,7 @@ func TestFlushEnd(t *testing.T) {
 
 	// Erase a page in the middle of the long record, as if the server had crashed before writing it.
 	missing := messageEnd - messageEnd%datadir.PageSize - 4*datadir.PageSize
-	f, err := os.OpenFile(r.dir.WALFile(wal.SegmentName(1, missing, segmentSize)), os.O_WRONLY, 0)
+	f, err := os.OpenFile(r.dir.WALFile(wal.Timeline(1).SegmentName(missing, segmentSize)), os.O_WRONLY, 0)
 	r.must(err)
 	_, err = f.WriteAt(make([]byte, datadir.PageSize), int64(missing%segmentSize))
 	r.must(err)

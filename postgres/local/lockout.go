@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -36,7 +37,7 @@ func (s *Server) trackLockout(ctx context.Context, st *postgres.Status, ready bo
 	var lock catalogLock
 	var isLocked bool
 	if isFailing {
-		lock, isLocked = s.findCatalogLock(ctx, sqlStateOf(st.Err))
+		lock, isLocked = s.findCatalogLock(ctx, pgsql.SQLState(st.Err))
 	}
 	l := &s.lockout
 	l.mu.Lock()

@@ -62,7 +62,7 @@ func TestRestoreLostCluster(t *testing.T) {
 		b.proc.Stop(syscall.SIGINT)
 	}
 
-	segment := wal.SegmentName(1, recovery.ArchiveEnd-2*copiesSegmentSize, copiesSegmentSize)
+	segment := wal.Timeline(1).SegmentName(recovery.ArchiveEnd-2*copiesSegmentSize, copiesSegmentSize)
 	files, _ := filepath.Glob(filepath.Join(a.repoDir, "archive", "pgregent", "*", "*", segment+"-*"))
 	a.must(os.Chmod(files[0], 0))
 	b, _, err := restore(backup.Target{})

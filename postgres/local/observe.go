@@ -201,7 +201,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	row, err := l.queryStatusRow(ctx, s)
 	// Do not retry after a lock timeout. A second wait would exceed the deadline and so close the persistent session,
 	// which is the only one that can still find the lock's holder.
-	mayBeTransient := kept && sqlStateOf(err) != lockNotAvailable || isPromotionRace(err)
+	mayBeTransient := kept && pgsql.SQLState(err) != lockNotAvailable || isPromotionRace(err)
 	if err != nil && ctx.Err() == nil && mayBeTransient {
 		row, err = l.queryStatusRow(ctx, s)
 	}
@@ -276,16 +276,7 @@ func (l *sqlObserver) acquireConnections(ctx context.Context) error {
 
 // isPromotionRace reports whether err indicates that the server was promoted during the status query.
 func isPromotionRace(err error) bool {
-	return sqlStateOf(err) == "55000"
-}
-
-// sqlStateOf returns the SQLSTATE of err, or "" if it does not come from the server.
-func sqlStateOf(err error) string {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
-		return pgErr.Code
-	}
-	return ""
+	return pgsql.SQLState(err) == "55000"
 }
 
 // shouldTryRegularSession reports whether the open connection should be replaced, because a regular session was rejected.

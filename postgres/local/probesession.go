@@ -67,7 +67,7 @@ func (s *Server) trySession(ctx context.Context) error {
 		}
 	}
 	const undefinedObject = "42704" // The language was dropped from the agent's database, which applications do not notice.
-	if err := pgsql.Exec(ctx, conn, "DO 'BEGIN END'"); sqlStateOf(err) != undefinedObject {
+	if err := pgsql.Exec(ctx, conn, "DO 'BEGIN END'"); pgsql.SQLState(err) != undefinedObject {
 		return err
 	}
 	return nil

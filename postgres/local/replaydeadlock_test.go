@@ -70,7 +70,7 @@ func TestQueryYieldsToReplay(t *testing.T) {
 	b.eventually("replay holds the lock", func() bool { return transactionWithLock("true") != "" })
 
 	impatient := b.openSession(map[string]string{"lock_timeout": "1s"})
-	if err := pgsql.Exec(ctx, impatient, "TABLE public.t"); sqlStateOf(err) != lockNotAvailable {
+	if err := pgsql.Exec(ctx, impatient, "TABLE public.t"); pgsql.SQLState(err) != lockNotAvailable {
 		t.Fatalf("got %v, want a lock timeout", err)
 	}
 

@@ -324,7 +324,7 @@ func TestRewindWithDamagedWAL(t *testing.T) {
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	b.must(b.Promote(t.Context(), "", 0))
 	b.must(b.Checkpoint(t.Context()))
-	f, err := os.OpenFile(a.dir.WALFile(wal.SegmentName(1, damaged, size)), os.O_WRONLY, 0)
+	f, err := os.OpenFile(a.dir.WALFile(wal.Timeline(1).SegmentName(damaged, size)), os.O_WRONLY, 0)
 	a.must(err)
 	_, err = f.WriteAt([]byte("damaged"), size-100)
 	a.must(errors.Join(err, f.Close()))
@@ -364,7 +364,7 @@ func TestPromotionIDTravelsWithData(t *testing.T) {
 
 	// A standby that had replayed another version of timeline 2 does not take its upstream's word for it.
 	other := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 1, PromotionID: "other"}}}
-	b.must(os.WriteFile(b.dir.WALFile(wal.HistoryFileName(2)), []byte(other.String()), 0o600))
+	b.must(os.WriteFile(b.dir.WALFile(wal.Timeline(2).HistoryFileName()), []byte(other.String()), 0o600))
 	b.proc.Stop(syscall.SIGINT)
 	if id := b.Observe(t.Context()).Control.TimelineHistory.PromotionID(2); id != "other" {
 		t.Errorf("timeline 2 of a standby with mixed WAL is attributed to %q", id)
@@ -385,13 +385,13 @@ func TestRewindFromTimelineUnknownToControlFile(t *testing.T) {
 	a.sql("CREATE TABLE public.after AS SELECT generate_series(1, 1000)")
 	history, err := datadir.ReadTimelineHistory(promoted.dir.Path, 2)
 	require.NoError(t, err)
-	segment := wal.SegmentName(2, history.Switches[0].LSN, 16<<20)
+	segment := wal.Timeline(2).SegmentName(history.Switches[0].LSN, 16<<20)
 	receive := func(name string) {
 		data, err := os.ReadFile(promoted.dir.WALFile(name))
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(standby.dir.WALFile(name), data, 0o600))
 	}
-	receive(wal.HistoryFileName(2))
+	receive(wal.Timeline(2).HistoryFileName())
 
 	require.NoError(t, os.WriteFile(standby.dir.WALFile(segment), make([]byte, 16<<20), 0o600))
 	end, err := standby.WALEnd(t.Context())

@@ -121,7 +121,7 @@ func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
 			ctx, archive := t.Context(), t.TempDir()
 			a := newRig(t, postgrestest.NewestVersion(), nil).primary()
 			a.proc.Stop(syscall.SIGINT)
-			a.must(os.WriteFile(filepath.Join(archive, wal.HistoryFileName(3)), []byte(abandoned), 0o600))
+			a.must(os.WriteFile(filepath.Join(archive, wal.Timeline(3).HistoryFileName()), []byte(abandoned), 0o600))
 			settings := a.settings()
 			settings.Parameters["archive_mode"] = c.mode
 			command := fmt.Sprintf("cp %%p %[1]s/%%f && echo %%f >>%[1]s/order", archive)
@@ -150,8 +150,8 @@ func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
 				order = slices.DeleteFunc(order[:slices.Index(order, segment)], func(f string) bool { return !strings.HasSuffix(f, ".history") })
 				slices.Sort(order)
 			}
-			require.Equal(t, []string{wal.HistoryFileName(2), wal.HistoryFileName(4), wal.HistoryFileName(5)}, order[:min(3, len(order))])
-			kept, err := os.ReadFile(filepath.Join(archive, wal.HistoryFileName(3)))
+			require.Equal(t, []string{wal.Timeline(2).HistoryFileName(), wal.Timeline(4).HistoryFileName(), wal.Timeline(5).HistoryFileName()}, order[:min(3, len(order))])
+			kept, err := os.ReadFile(filepath.Join(archive, wal.Timeline(3).HistoryFileName()))
 			require.NoError(t, err)
 			require.Equal(t, abandoned, string(kept))
 		})

@@ -88,7 +88,7 @@ func TestWALEndFromTail(t *testing.T) {
 	}
 	// overwrite damages the last page of the segment that contains at.
 	overwrite := func(at wal.LSN) {
-		f, err := os.OpenFile(r.dir.WALFile(wal.SegmentName(1, at, size)), os.O_WRONLY, 0)
+		f, err := os.OpenFile(r.dir.WALFile(wal.Timeline(1).SegmentName(at, size)), os.O_WRONLY, 0)
 		r.must(err)
 		_, err = f.WriteAt([]byte("damaged"), size-100)
 		r.must(err)
@@ -100,7 +100,7 @@ func TestWALEndFromTail(t *testing.T) {
 		t.Errorf("damage before %v: the WAL ends at %v, and its tail at %v; want the latter after %v", first, all, tail, last)
 	}
 	for _, at := range []wal.LSN{last + size, last} { // The commit record may be in the next segment.
-		r.must(os.RemoveAll(r.dir.WALFile(wal.SegmentName(1, at, size))))
+		r.must(os.RemoveAll(r.dir.WALFile(wal.Timeline(1).SegmentName(at, size))))
 	}
 	if all, tail := ends(); tail != all {
 		t.Errorf("incomplete record: the WAL ends at %v, but its tail at %v", all, tail)
@@ -123,7 +123,7 @@ func TestWALEndWithPreallocatedSegments(t *testing.T) {
 		want := write()
 		r.proc.Kill()
 		for i := range wal.LSN(20) {
-			file := r.dir.WALFile(wal.SegmentName(1, want+(i+1)*size, size))
+			file := r.dir.WALFile(wal.Timeline(1).SegmentName(want+(i+1)*size, size))
 			if _, err := os.Stat(file); err == nil {
 				continue
 			}
@@ -225,9 +225,9 @@ func TestCommandCompletesFirstSegments(t *testing.T) {
 	const start = wal.LSN(1 << 40)
 	r := newRig(t, postgrestest.NewestVersion(), nil)
 	r.must(r.Initdb(t.Context(), nil))
-	path := func(timeline wal.Timeline) string { return r.dir.WALFile(wal.SegmentName(timeline, start, 16<<20)) }
+	path := func(timeline wal.Timeline) string { return r.dir.WALFile(timeline.SegmentName(start, 16<<20)) }
 	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: start + datadir.PageSize}}}
-	r.must(os.WriteFile(r.dir.WALFile(wal.HistoryFileName(2)), []byte(history.String()), 0o600))
+	r.must(os.WriteFile(r.dir.WALFile(wal.Timeline(2).HistoryFileName()), []byte(history.String()), 0o600))
 	page := make([]byte, datadir.PageSize)
 	r.must(os.WriteFile(path(2), page, 0o600))
 	binary.NativeEndian.PutUint64(page[8:], uint64(start))

@@ -27,7 +27,7 @@ func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ 
 		if err := cmp.Or(checkTransferRange(from.LSN, to), s.checkWALIsServable(ctx, from.Timeline, to)); err != nil {
 			return err
 		}
-		history, _ := os.ReadFile(s.dir.WALFile(wal.HistoryFileName(from.Timeline))) // Timeline 1 has none.
+		history, _ := os.ReadFile(s.dir.WALFile(from.Timeline.HistoryFileName())) // Timeline 1 has none.
 		_, segments, err := s.walAlong(wal.HistoryFile{Timeline: from.Timeline, Content: string(history)})
 		if err == nil {
 			data, err = segments.Read(from.LSN-datadir.PageSize, to)

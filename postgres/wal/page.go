@@ -7,11 +7,11 @@ const pageSize = 8192
 // and sends WAL up to the end of a record or up to a page boundary, and a page boundary can lie inside a record.
 func (l LSN) IsRecordEnd() bool { return l%pageSize != 0 }
 
-// RecordEnd returns the aligned end of a record of the given length at lsn, accounting for page headers. length is
+// RecordEnd returns the aligned end of a record of the given length at l, accounting for page headers. length is
 // the total length that pg_waldump reports, and segmentSize is the cluster's WAL segment size in bytes.
-func RecordEnd(lsn LSN, length, segmentSize uint64) LSN {
+func (l LSN) RecordEnd(length, segmentSize uint64) LSN {
 	const pageHeader, segmentHeader, recordAlignment = 24, 40, 8
-	at := uint64(lsn)
+	at := uint64(l)
 	for {
 		left := pageSize - at%pageSize
 		if length <= left {

@@ -180,10 +180,10 @@ func TestFork(t *testing.T) {
 }
 
 func TestSegments(t *testing.T) {
-	require.Equal(t, "000000020000001600000001", SegmentName(2, 0x16_01000000, segmentSize))
-	require.Equal(t, "000000020000001600000000", SegmentName(2, 0x16_01000000, 1<<30))
+	require.Equal(t, "000000020000001600000001", Timeline(2).SegmentName(0x16_01000000, segmentSize))
+	require.Equal(t, "000000020000001600000000", Timeline(2).SegmentName(0x16_01000000, 1<<30))
 	for _, size := range []uint64{0, 1, 1<<20 + 1, 1 << 31, 1 << 40} {
-		require.Empty(t, SegmentName(2, 1, size))
+		require.Empty(t, Timeline(2).SegmentName(1, size))
 		_, _, err := ParseSegmentName("000000020000001600000001", size)
 		require.ErrorContains(t, err, "segment size")
 	}
@@ -197,10 +197,10 @@ func TestSegments(t *testing.T) {
 		_, _, err := ParseSegmentName(bad, segmentSize)
 		require.Error(t, err, bad)
 	}
-	tl, ok := ParseHistoryFileName(HistoryFileName(10))
+	tl, ok := ParseHistoryFileName(Timeline(10).HistoryFileName())
 	require.True(t, ok)
 	require.EqualValues(t, 10, tl)
-	require.Equal(t, "0000000A.history", HistoryFileName(10))
+	require.Equal(t, "0000000A.history", Timeline(10).HistoryFileName())
 	for _, bad := range []string{"", ".history", "0000000a.history", "00000000.history", "0000000A.history.tmp",
 		"00000000A.history", "+000000A.history"} {
 		_, ok := ParseHistoryFileName(bad)
@@ -214,11 +214,11 @@ func FuzzSegmentNames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name string, shift uint8) {
 		size := uint64(1) << 20 << (shift % 12) // also two sizes that are too large
 		if tl, start, err := ParseSegmentName(name, size); err == nil {
-			require.Equal(t, name, SegmentName(tl, start, size))
-			require.Equal(t, name, SegmentName(tl, start+LSN(size-1), size))
+			require.Equal(t, name, tl.SegmentName(start, size))
+			require.Equal(t, name, tl.SegmentName(start+LSN(size-1), size))
 		}
 		if tl, ok := ParseHistoryFileName(name); ok {
-			require.Equal(t, name, HistoryFileName(tl))
+			require.Equal(t, name, tl.HistoryFileName())
 		}
 	})
 }

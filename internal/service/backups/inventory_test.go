@@ -64,7 +64,7 @@ func TestVerdicts(t *testing.T) {
 		},
 		"the WAL of the backup is damaged": {
 			events: func(w *world, b1 backup.Backup) {
-				w.manifest.Damage = []backup.Damage{{SystemID: b1.SystemID, Segment: wal.SegmentName(1, b1.Stop.LSN, uint64(segmentSize))}}
+				w.manifest.Damage = []backup.Damage{{SystemID: b1.SystemID, Segment: wal.Timeline(1).SegmentName(b1.Stop.LSN, uint64(segmentSize))}}
 			},
 			defects: []defect{{gap, false}}, due: "full",
 		},
@@ -325,7 +325,7 @@ func TestRecordTest(t *testing.T) {
 		}, true, false, false},
 		"damaged later segment": {func(b backup.Backup, later wal.LSN) api.RestoreTestResult {
 			return api.RestoreTestResult{Test: backup.Test{Failures: []string{"recovery ended early"},
-				Damage: []backup.Damage{{SystemID: b.SystemID, Segment: wal.SegmentName(1, later, uint64(segmentSize))}}}}
+				Damage: []backup.Damage{{SystemID: b.SystemID, Segment: wal.Timeline(1).SegmentName(later, uint64(segmentSize))}}}}
 		}, true, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -94,7 +94,7 @@ func (l *lineage) timelineOfSegment(start wal.LSN) wal.Timeline {
 }
 
 func (l *lineage) segmentName(start wal.LSN) string {
-	return wal.SegmentName(l.timelineOfSegment(start), start, uint64(l.segmentSize))
+	return l.timelineOfSegment(start).SegmentName(start, uint64(l.segmentSize))
 }
 
 // end returns the end of the last archived segment, or 0 if there is none.

@@ -140,8 +140,8 @@ func (s *surveyor) fetchHistoryFile(ctx context.Context, systemID string, tl wal
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	path := filepath.Join(dir, wal.HistoryFileName(tl))
-	if err := s.repo.FetchWAL(ctx, systemID, wal.HistoryFileName(tl), path); err != nil {
+	path := filepath.Join(dir, tl.HistoryFileName())
+	if err := s.repo.FetchWAL(ctx, systemID, tl.HistoryFileName(), path); err != nil {
 		return nil, err
 	}
 	return os.ReadFile(path)

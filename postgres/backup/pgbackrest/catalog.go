@@ -17,8 +17,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -168,7 +168,7 @@ func findSegmentSize(info backrest.Stanza, files []storedFile) uint64 {
 	// The loss of that file must not prevent a restore. The name of a backup's first segment nearly always implies the size.
 	for _, b := range info.Backups {
 		for size := uint64(1 << 20); size <= min(1<<30, uint64(uint32(b.LSN.Start))); size <<= 1 {
-			if wal.SegmentName(backrest.TimelineOf(b.Archive.Start), b.LSN.Start, size) == b.Archive.Start {
+			if backrest.TimelineOf(b.Archive.Start).SegmentName(b.LSN.Start, size) == b.Archive.Start {
 				return size
 			}
 		}

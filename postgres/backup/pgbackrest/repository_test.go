@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -35,7 +35,7 @@ func labelsOf(backups []backup.Backup) (labels []string) {
 
 func segmentNames(a backup.Archive) (names []string) {
 	for _, s := range a.Segments {
-		names = append(names, wal.SegmentName(s.Start.Timeline, s.Start.LSN, a.SegmentSize))
+		names = append(names, s.Start.Timeline.SegmentName(s.Start.LSN, a.SegmentSize))
 	}
 	return names
 }
@@ -216,7 +216,7 @@ func TestExpireAndVerify(t *testing.T) {
 			r.Errorf("the remaining backups are %v", got)
 		}
 		want := segmentNames(before.Archives[0])
-		want = want[slices.Index(want, wal.SegmentName(1, second.Start.LSN, segmentSize)):]
+		want = want[slices.Index(want, wal.Timeline(1).SegmentName(second.Start.LSN, segmentSize)):]
 		if got := segmentNames(after.Archives[0]); !slices.Equal(got, want) {
 			r.Errorf("the remaining WAL is %v, want %v", got, want)
 		}

@@ -109,7 +109,7 @@ func TestRestoreLostCluster(t *testing.T) {
 
 	// The cluster is lost before its manifest has the new timeline, and somebody's test restore has archived a later one.
 	require.NoError(t, os.WriteFile(manifests[0], staleManifest, 0o600))
-	stray := filepath.Join(c.RootDir, wal.HistoryFileName(3))
+	stray := filepath.Join(c.RootDir, wal.Timeline(3).HistoryFileName())
 	require.NoError(t, os.WriteFile(stray, []byte("1\t0/3000000\tby hand\n"), 0o600))
 	out, err := exec.Command("/bin/sh", pg2.Dir+"/data.pgregent/pgbackrest/pgregent-pgbackrest.sh", "archive-push", stray).CombinedOutput()
 	require.NoError(t, err, "%s", out)

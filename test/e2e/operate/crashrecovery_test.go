@@ -60,7 +60,7 @@ func suspendCrashRecovery(t *testing.T, c *rig.Cluster, leader *rig.Node) (start
 		return lsn
 	}
 	const segmentSize = 16 << 20
-	stopAt := wal.SegmentName(1, position()+segmentSize, segmentSize)
+	stopAt := wal.Timeline(1).SegmentName(position()+segmentSize, segmentSize)
 	_, err = conn.Exec(t.Context(), "DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT generate_series(1, 2000000)")
 	require.NoError(t, err)
 	end := position()

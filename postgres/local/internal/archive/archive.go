@@ -250,7 +250,7 @@ func (a *Archiver) unarchivedSkippedTimelines(ctx context.Context, history wal.H
 	for _, ended := range slices.Backward(history.Switches) {
 		for tl := next - 1; tl > ended.Timeline && (next == history.Tip || ended.LSN >= from); tl-- {
 			// A number that another tool has skipped has no file here. The archive's file must then not be replaced.
-			if file := wal.HistoryFileName(tl); fsutil.Exists(a.dir.WALFile(file)) && !a.archiveHasTimeline(ctx, tl) {
+			if file := tl.HistoryFileName(); fsutil.Exists(a.dir.WALFile(file)) && !a.archiveHasTimeline(ctx, tl) {
 				files = append(files, file)
 			}
 		}
@@ -264,7 +264,7 @@ func (a *Archiver) unarchivedSkippedTimelines(ctx context.Context, history wal.H
 // reads that WAL from the segment of the next timeline.
 func (a *Archiver) markForkSegmentsArchived(history wal.History, size uint64) (err error) {
 	for _, ended := range history.Switches {
-		if file := wal.SegmentName(ended.Timeline, ended.LSN, size); fsutil.Exists(a.dir.WALFile(file)) {
+		if file := ended.Timeline.SegmentName(ended.LSN, size); fsutil.Exists(a.dir.WALFile(file)) {
 			err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
 		}
 	}
@@ -312,10 +312,10 @@ func inheritedWALFiles(history wal.History, from wal.LSN, size uint64) (files []
 	start := from - from%wal.LSN(size)
 	for i, ended := range history.Switches {
 		for ; start+wal.LSN(size) <= ended.LSN; start += wal.LSN(size) {
-			files = append(files, wal.SegmentName(ended.Timeline, start, size))
+			files = append(files, ended.Timeline.SegmentName(start, size))
 		}
 		if ended.LSN >= from && i+1 < len(history.Switches) {
-			files = append(files, wal.HistoryFileName(history.Switches[i+1].Timeline))
+			files = append(files, history.Switches[i+1].Timeline.HistoryFileName())
 		}
 	}
 	return files
@@ -393,7 +393,7 @@ func (a *Archiver) ArchiveShutdownSegment(ctx context.Context, c datadir.Control
 	if command == "" {
 		return
 	}
-	file := wal.SegmentName(c.Checkpoint.Timeline, c.Checkpoint.LSN, c.SegmentSize)
+	file := c.Checkpoint.Timeline.SegmentName(c.Checkpoint.LSN, c.SegmentSize)
 	if err := a.runArchiveCommand(ctx, command, file); err != nil {
 		a.log.WarnContext(ctx, "failed to archive the last WAL segment; a cluster that replays this archive will miss the "+
 			"shutdown checkpoint", "file", file, "error", err)

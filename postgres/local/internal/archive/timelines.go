@@ -93,7 +93,7 @@ func (a *Archiver) needsNoArchiving(ctx context.Context, tl wal.Timeline) bool {
 	if a.conf.ArchiveAccess().RestoreCommand == "" {
 		return isSkipped
 	}
-	return a.archiveHasTimeline(ctx, tl) && (isSkipped || !a.isOnForeignTimeline(ctx, wal.HistoryFileName(tl)))
+	return a.archiveHasTimeline(ctx, tl) && (isSkipped || !a.isOnForeignTimeline(ctx, tl.HistoryFileName()))
 }
 
 // archiveHasTimeline reports whether restore_command delivers the history file of a timeline.
@@ -101,7 +101,7 @@ func (a *Archiver) archiveHasTimeline(ctx context.Context, tl wal.Timeline) bool
 	fetched := "pg_wal/pgregent." + rand.Text()
 	defer os.Remove(a.dir.Join(fetched))
 	err := a.programs.RunShell(ctx, a.dir.Path, a.conf.ArchiveAccess().RestoreCommand,
-		"%p", fetched, "%f", wal.HistoryFileName(tl), "%r", timelines.ZeroRestartPointSegment)
+		"%p", fetched, "%f", tl.HistoryFileName(), "%r", timelines.ZeroRestartPointSegment)
 	return err == nil && fsutil.Exists(a.dir.Join(fetched))
 }
 
@@ -186,7 +186,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 	// Some archive tools let another server overwrite a history file. Remove the copy that the wrapper script
 	// (timelines.FilterScript) has cached, so that the check below fetches the file again.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
-	if a.isOnForeignTimeline(ctx, wal.HistoryFileName(st.Timeline)) {
+	if a.isOnForeignTimeline(ctx, st.Timeline.HistoryFileName()) {
 		found = append(found, problem.Problem{
 			Code: problemcode.TimelineCollision,
 			Cause: fmt.Sprintf("timeline %d in the WAL archive belongs to another server, so the cluster's timeline %[1]d "+

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // prepareAsReplica prepares a restored backup to start as a replica. It rejects data of another cluster or major version,
@@ -60,7 +59,7 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 // If the source became unreachable during the restore, the data is kept. It is compared with the next leader before it
 // follows, and the history file comes from the archive.
 func (cl *Cloner) checkBackupOnSourceHistory(ctx context.Context, dir string, c datadir.Control, from postgres.Source, restore string) error {
-	name := wal.HistoryFileName(c.Checkpoint.Timeline)
+	name := c.Checkpoint.Timeline.HistoryFileName()
 	path := filepath.Join(dir, "pg_wal", name)
 	known := c.Checkpoint.Timeline == 1 || fsutil.Exists(path)
 	line, err := cl.remote.Identify(ctx, from)

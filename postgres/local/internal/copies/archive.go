@@ -88,7 +88,7 @@ func (a *archiveReader) segmentOf(lsn wal.LSN) wal.LSN { return lsn - lsn%wal.LS
 // copy of its parent's WAL, and the parent's file of that segment may go on with WAL that the branch has abandoned.
 func (a *archiveReader) name(segment wal.LSN) string {
 	lastByte := min(segment+wal.LSN(a.segmentSize), a.to) - 1
-	return wal.SegmentName(timelineAt(a.history, lastByte), segment, a.segmentSize)
+	return timelineAt(a.history, lastByte).SegmentName(segment, a.segmentSize)
 }
 
 func (a *archiveReader) path(segment wal.LSN) string { return filepath.Join(a.spool, a.name(segment)) }

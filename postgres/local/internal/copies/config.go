@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 const maxOrigins = "2000"
@@ -237,7 +236,7 @@ func (in *instance) isolateDataDir(walDir string) error {
 	}
 	err = errors.Join(err, os.Mkdir(data.Join("pg_replslot"), 0o700), os.MkdirAll(data.WALFile("archive_status"), 0o700))
 	for _, file := range in.record.Recovery.Branch.HistoryFiles {
-		err = errors.Join(err, atomicfile.Write(data.WALFile(wal.HistoryFileName(file.Timeline)), []byte(file.Content), data.FileMode()))
+		err = errors.Join(err, atomicfile.Write(data.WALFile(file.Timeline.HistoryFileName()), []byte(file.Content), data.FileMode()))
 	}
 	return errors.Join(err, datadir.WriteStandbySignal(data.Path, ""), datadir.RestrictPermissions(data.Path))
 }

@@ -34,7 +34,7 @@ func (s *server) databaseStates(ctx context.Context) (states []databaseState, er
 		return nil, err
 	}
 	defer pgsql.Close(conn)
-	err = queryJSON(ctx, conn, &states, databaseStatesSQL)
+	err = pgsql.QueryJSON(ctx, conn, &states, databaseStatesSQL)
 	return states, err
 }
 
@@ -74,7 +74,7 @@ func (s *server) checkAcceptsConnections(ctx context.Context, database string) e
 		return nil
 	}
 	err = fmt.Errorf("the restored database %s does not accept connections; try an earlier target: %w", database, err)
-	isDamaged := strings.HasPrefix(sqlState(err), "XX") || sqlState(err) == "58P01" // internal_error and undefined_file
+	isDamaged := strings.HasPrefix(pgsql.SQLState(err), "XX") || pgsql.SQLState(err) == "58P01" // internal_error and undefined_file
 	if isDamaged || isMissingDatabase(err) {
 		return fmt.Errorf("%w: %w", feature.ErrRecoveryFailed, err)
 	}

@@ -161,7 +161,7 @@ func (c *Copier) planDump(ctx context.Context, s *server, database string, table
 	}
 	defer pgsql.Close(conn)
 	var objects []catalogObject
-	if err := queryJSON(catalogCtx, conn, &objects, objectsSQL, "true"); err != nil {
+	if err := pgsql.QueryJSON(catalogCtx, conn, &objects, objectsSQL, "true"); err != nil {
 		return plan, err
 	}
 	plan.Source = database
@@ -171,7 +171,7 @@ func (c *Copier) planDump(ctx context.Context, s *server, database string, table
 		return plan, err
 	}
 	objects = slices.DeleteFunc(objects, func(o catalogObject) bool { return len(tables) > 0 && !plan.selected[o.Key] })
-	if err := queryJSON(catalogCtx, conn, &plan, dumpPlanSQL, keysOf(objects)); err != nil {
+	if err := pgsql.QueryJSON(catalogCtx, conn, &plan, dumpPlanSQL, keysOf(objects)); err != nil {
 		return plan, err
 	}
 	plan.AddWarning("the following tables are unlogged, so no backup has their rows:", plan.Unlogged)
@@ -208,7 +208,7 @@ func (c *Copier) selectObjects(ctx context.Context, s *server, conn *pgconn.PgCo
 		plan.AddWarning("objects that were dropped with the tables are not named, because the member's catalog cannot be compared:",
 			[]string{err.Error()})
 	}
-	if err := queryJSON(ctx, conn, &plan.selected, selectionSQL, "{"+strings.Join(oids, ",")+"}", keysOf(missing)); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &plan.selected, selectionSQL, "{"+strings.Join(oids, ",")+"}", keysOf(missing)); err != nil {
 		return err
 	}
 	var omitted []string
@@ -257,7 +257,7 @@ func (c *Copier) missingInCluster(ctx context.Context, database, position string
 		return nil, cmp.Or(err, errors.New("the member has not replayed the WAL up to the target; choose another with --member"))
 	}
 	var live []catalogObject
-	if err := queryJSON(ctx, conn, &live, objectsSQL, "false"); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &live, objectsSQL, "false"); err != nil {
 		return nil, err
 	}
 	exists := map[string]bool{}

@@ -102,7 +102,7 @@ func (p *replayer) acceptAndCheckInvalidation(ctx context.Context, update walrec
 func (p *replayer) findTable(ctx context.Context, database, table string) (oid string, err error) {
 	oid, err = p.query(ctx, database, "SELECT pg_catalog.to_regclass($1)::pg_catalog.oid", table)
 	// The name of a database need not be valid as that of a table. It may have a space, or several dots.
-	if slices.Contains([]string{"42602", "42601", "0A000"}, sqlState(err)) {
+	if slices.Contains([]string{"42602", "42601", "0A000"}, pgsql.SQLState(err)) {
 		return "", nil
 	}
 	return oid, err

@@ -232,9 +232,9 @@ func (in *instance) forkSegments(control datadir.Control) (starts []wal.LSN) {
 // markFork gives the complete files of the new timeline an archive status.
 func (in *instance) markFork(control datadir.Control, suffix string) (err error) {
 	timeline, segments := control.Checkpoint.Timeline, in.forkSegments(control)
-	names := []string{wal.HistoryFileName(timeline)}
+	names := []string{timeline.HistoryFileName()}
 	for _, start := range segments[:len(segments)-1] {
-		names = append(names, wal.SegmentName(timeline, start, control.SegmentSize))
+		names = append(names, timeline.SegmentName(start, control.SegmentSize))
 	}
 	for _, name := range names {
 		err = errors.Join(err, atomicfile.Write(filepath.Join(in.walDir(), "archive_status", name+suffix), nil, 0o600))
@@ -248,11 +248,11 @@ func (in *instance) readFork() (fork, error) {
 		return fork{}, err
 	}
 	f := fork{Checkpoint: control.Checkpoint, Segments: map[wal.LSN][]byte{}}
-	if f.History, err = os.ReadFile(filepath.Join(in.walDir(), wal.HistoryFileName(f.Checkpoint.Timeline))); err != nil {
+	if f.History, err = os.ReadFile(filepath.Join(in.walDir(), f.Checkpoint.Timeline.HistoryFileName())); err != nil {
 		return f, err
 	}
 	for _, start := range in.forkSegments(control) {
-		name := wal.SegmentName(f.Checkpoint.Timeline, start, control.SegmentSize)
+		name := f.Checkpoint.Timeline.SegmentName(start, control.SegmentSize)
 		if f.Segments[start], err = os.ReadFile(filepath.Join(in.walDir(), name)); err != nil {
 			return f, err
 		}
@@ -271,9 +271,9 @@ func (c *Copier) replayFork(ctx context.Context, in *instance, f fork) error {
 	if at := history.BranchPoint(to); at != in.record.Position {
 		return fmt.Errorf("the leader's copy was at %v, but this one is at %v", at, in.record.Position)
 	}
-	err = errors.Join(in.skipTimelinesBefore(to), atomicfile.Write(data.WALFile(wal.HistoryFileName(to)), f.History, data.FileMode()))
+	err = errors.Join(in.skipTimelinesBefore(to), atomicfile.Write(data.WALFile(to.HistoryFileName()), f.History, data.FileMode()))
 	for start, content := range f.Segments {
-		err = errors.Join(err, atomicfile.Write(data.WALFile(wal.SegmentName(to, start, uint64(len(content)))), content, data.FileMode()))
+		err = errors.Join(err, atomicfile.Write(data.WALFile(to.SegmentName(start, uint64(len(content)))), content, data.FileMode()))
 	}
 	if err != nil {
 		return err

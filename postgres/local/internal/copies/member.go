@@ -33,14 +33,14 @@ func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 	if tip.Timeline == 1 {
 		return b, nil
 	}
-	content, err := os.ReadFile(c.dir.WALFile(wal.HistoryFileName(tip.Timeline)))
+	content, err := os.ReadFile(c.dir.WALFile(tip.Timeline.HistoryFileName()))
 	if err != nil {
 		return backup.Branch{}, err
 	}
 	tip.Content = string(content)
 	derived := timelines.AncestorHistoryFiles(tip)
 	for _, timeline := range slices.Sorted(maps.Keys(derived)) {
-		content, err := os.ReadFile(c.dir.WALFile(wal.HistoryFileName(timeline)))
+		content, err := os.ReadFile(c.dir.WALFile(timeline.HistoryFileName()))
 		if errors.Is(err, fs.ErrNotExist) { // A clone may have only the latest file.
 			content, err = []byte(derived[timeline]), nil
 		}

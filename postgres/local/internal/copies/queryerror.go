@@ -3,6 +3,8 @@ package copies
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // sqlStateClasses names the classes of errors that a read-only query is likely to meet.
@@ -16,7 +18,7 @@ var sqlStateClasses = map[string]string{
 // withoutServerMessage replaces an error from the server by its SQLSTATE. The message about a user's query can quote table
 // data, and the result of a restore test reaches the DCS, the log and users with the role read.
 func withoutServerMessage(err error) error {
-	code := sqlState(err)
+	code := pgsql.SQLState(err)
 	if len(code) < 2 {
 		return err
 	}

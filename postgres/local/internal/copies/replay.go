@@ -244,7 +244,7 @@ func (p *replayer) copyPartialSegment() error {
 	if p.end == segment {
 		return nil
 	}
-	if path := filepath.Join(p.in.walDir(), wal.SegmentName(p.position().Timeline, segment, size)); path != p.partialPath {
+	if path := filepath.Join(p.in.walDir(), p.position().Timeline.SegmentName(segment, size)); path != p.partialPath {
 		empty := filepath.Join(p.archive.spool, "empty")
 		if err := errors.Join(os.WriteFile(empty, nil, 0o600), os.Truncate(empty, int64(size)), os.Rename(empty, path)); err != nil {
 			return err

@@ -204,7 +204,7 @@ func (s *server) connectAsSuperuser(ctx context.Context, database string, settin
 	const cannotLogIn, notPermitted = "28000", "42501"
 	user := s.user
 	conn, err := s.connectAs(ctx, user, database, settings)
-	if code := sqlState(err); code == cannotLogIn || code == notPermitted {
+	if code := pgsql.SQLState(err); code == cannotLogIn || code == notPermitted {
 		user = cmp.Or((&datadir.Dir{Path: s.dataDir}).BootstrapSuperuser(), user)
 		conn, err = s.connectAs(ctx, user, database, settings)
 	}
@@ -234,18 +234,10 @@ func (s *server) connectToAnyDatabase(ctx context.Context) (*pgconn.PgConn, erro
 	return conn, err
 }
 
-func isMissingDatabase(err error) bool { return sqlState(err) == "3D000" }
+func isMissingDatabase(err error) bool { return pgsql.SQLState(err) == "3D000" }
 
 // isClosedDatabase reports whether a login has failed because the database is invalid or does not allow connections.
-func isClosedDatabase(err error) bool { return sqlState(err) == "55000" }
-
-func sqlState(err error) string {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
-		return pgErr.Code
-	}
-	return ""
-}
+func isClosedDatabase(err error) bool { return pgsql.SQLState(err) == "55000" }
 
 // await polls until done returns true or an error. It fails if the server exits, or stays in one segment for stallTimeout.
 func (s *server) await(ctx context.Context, done func() (bool, error)) error {
@@ -308,7 +300,7 @@ func (s *server) awaitReplay(ctx context.Context, lsn wal.LSN) error {
 		if conn == nil || conn.IsClosed() {
 			conn, err = s.connectToAnyDatabase(ctx)
 		}
-		if sqlState(err) == "28000" {
+		if pgsql.SQLState(err) == "28000" {
 			return false, fmt.Errorf("neither the member's superuser nor that of initdb can log in to the copy: %w", err)
 		}
 		if err != nil { // The replay can make a login fail, and can terminate a session.

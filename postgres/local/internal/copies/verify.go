@@ -3,7 +3,6 @@ package copies
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -97,12 +94,12 @@ func (c *Copier) runAmcheck(ctx context.Context, s *server) (findings []string, 
 	}
 	defer pgsql.Close(conn)
 	var databases []string
-	if err := queryJSON(ctx, conn, &databases, databasesSQL); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &databases, databasesSQL); err != nil {
 		return nil, err
 	}
 	for _, database := range databases {
 		err := installAmcheck(ctx, s, database)
-		if isCorruption := strings.HasPrefix(sqlState(err), "XX"); isCorruption {
+		if isCorruption := strings.HasPrefix(pgsql.SQLState(err), "XX"); isCorruption {
 			return []string{fmt.Sprintf("database %s: %v", database, err)}, nil
 		}
 		if err != nil {
@@ -154,13 +151,4 @@ func (r amcheckReport) findings() (findings []string) {
 		return append(findings[:maxFindings], "pg_amcheck has found more corruption")
 	}
 	return findings
-}
-
-// queryJSON decodes the only value of a query. It leaves result alone if that is NULL.
-func queryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
-	text, err := pgsql.QueryText(ctx, conn, sql, args...)
-	if err != nil || text == "" {
-		return err
-	}
-	return json.Unmarshal([]byte(text), result)
 }

@@ -27,7 +27,7 @@ func (d *Dir) FindMissingWAL(end wal.LSN) (string, error) {
 	size := wal.LSN(c.SegmentSize)
 	for start := c.Redo - c.Redo%size; start < end; start += size {
 		if !present[start] {
-			return wal.SegmentName(c.Checkpoint.Timeline, start, c.SegmentSize), nil
+			return c.Checkpoint.Timeline.SegmentName(start, c.SegmentSize), nil
 		}
 	}
 	return "", nil

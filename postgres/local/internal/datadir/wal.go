@@ -52,7 +52,7 @@ func shutdownSwitchLSN(dataDir string, c Control) wal.LSN {
 	}
 	head := func(at wal.LSN) []byte { // xl_tot_len, xl_xid and xl_prev
 		b := make([]byte, 16)
-		f, err := os.Open(filepath.Join(dataDir, "pg_wal", wal.SegmentName(c.Checkpoint.Timeline, at, c.SegmentSize)))
+		f, err := os.Open(filepath.Join(dataDir, "pg_wal", c.Checkpoint.Timeline.SegmentName(at, c.SegmentSize)))
 		if err == nil {
 			_, _ = f.ReadAt(b, int64(uint64(at)%c.SegmentSize)) // unreadable bytes stay zero
 			_ = f.Close()
@@ -116,7 +116,7 @@ func readLaterTimelines(dir string, replayed wal.Timeline, segmentSize uint64) (
 			later = append(later, tl)
 		}
 		_, descends := h.StartLSN(replayed)
-		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", wal.SegmentName(tl, h.BranchPoint(tl).LSN, segmentSize))) {
+		if descends && fsutil.Exists(filepath.Join(dir, "pg_wal", tl.SegmentName(h.BranchPoint(tl).LSN, segmentSize))) {
 			received = h
 		}
 	}
@@ -126,7 +126,7 @@ func readHistoryFile(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil
 	}
-	data, err := os.ReadFile(filepath.Join(dir, "pg_wal", wal.HistoryFileName(tip)))
+	data, err := os.ReadFile(filepath.Join(dir, "pg_wal", tip.HistoryFileName()))
 	if errors.Is(err, fs.ErrNotExist) {
 		return wal.History{}, nil
 	}

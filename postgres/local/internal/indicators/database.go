@@ -51,7 +51,7 @@ func (s *Sampler) scanDatabase(ctx context.Context, name string) (scan databaseS
 		return scan, err
 	}
 	defer pgsql.Close(conn)
-	if err := queryJSON(ctx, conn, &scan.collations, staleCollationsSQL); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &scan.collations, staleCollationsSQL); err != nil {
 		return scan, err
 	}
 	for after := "0"; after != ""; {
@@ -59,7 +59,7 @@ func (s *Sampler) scanDatabase(ctx context.Context, name string) (scan databaseS
 			Last    string
 			Fullest feature.SequenceUsage
 		}
-		if err := queryJSON(ctx, conn, &batch, sequencesSQL, after); err != nil {
+		if err := pgsql.QueryJSON(ctx, conn, &batch, sequencesSQL, after); err != nil {
 			return scan, err
 		}
 		if batch.Fullest.Used > scan.sequence.Used {

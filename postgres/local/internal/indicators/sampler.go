@@ -131,7 +131,7 @@ func (s *Sampler) Sample(ctx context.Context, conn *pgconn.PgConn) (*feature.Ind
 func (s *Sampler) sample(ctx context.Context, conn *pgconn.PgConn, requested bool) (*feature.Indicators, error) {
 	began := s.cfg.Now()
 	var server serverSample
-	if err := queryJSON(ctx, conn, &server, serverSQL(s.programs.Major())); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &server, serverSQL(s.programs.Major())); err != nil {
 		return nil, err
 	}
 	found := &server.Indicators

@@ -1,13 +1,7 @@
 package indicators
 
 import (
-	"context"
-	"encoding/json"
-
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -83,12 +77,4 @@ type serverSample struct {
 	WALEnd wal.LSN
 	// Databases maps the databases to scan to whether logins there are blocked. It is empty on a standby.
 	Databases map[string]bool
-}
-
-func queryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
-	text, err := pgsql.QueryText(ctx, conn, sql, args...)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal([]byte(text), result)
 }

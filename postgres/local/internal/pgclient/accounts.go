@@ -108,8 +108,7 @@ func (cl *Client) WorkingCredentials(w Account) Credentials {
 
 // isWrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
 func isWrongPassword(err error) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == invalidPassword
+	return pgsql.SQLState(err) == invalidPassword
 }
 
 // recordLogin records whether a server accepted the current password of an account.

@@ -2,7 +2,6 @@ package pgclient
 
 import (
 	"context"
-	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // A login on a standby and WAL replay can wait for each other, and the login ignores the loss of its client. Replay and
@@ -43,8 +43,7 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 	for {
 		before := cl.terminatedLogins.Load()
 		conn, err := pgconn.ConnectConfig(ctx, cfg)
-		var refusal *pgconn.PgError
-		wasTerminated := errors.As(err, &refusal) && refusal.Code == adminShutdown
+		wasTerminated := pgsql.SQLState(err) == adminShutdown
 		if !wasTerminated || cl.terminatedLogins.Load() == before {
 			return conn, err
 		}

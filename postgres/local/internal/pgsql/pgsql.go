@@ -3,6 +3,8 @@ package pgsql
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -96,4 +98,23 @@ func StatementTimeoutFor(ctx context.Context) map[string]string {
 		limit = max(time.Until(at), time.Millisecond)
 	}
 	return map[string]string{"statement_timeout": strconv.FormatInt(limit.Milliseconds()+1, 10)}
+}
+
+// QueryJSON is like QueryText, but decodes the value into result. It leaves result unchanged if there is no row or the
+// value is null.
+func QueryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
+	text, err := QueryText(ctx, conn, sql, args...)
+	if err != nil || text == "" {
+		return err
+	}
+	return json.Unmarshal([]byte(text), result)
+}
+
+// SQLState returns the SQLSTATE of an error that the server has sent, and "" for any other.
+func SQLState(err error) string {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
+		return pgErr.Code
+	}
+	return ""
 }

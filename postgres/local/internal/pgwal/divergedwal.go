@@ -102,16 +102,16 @@ func (w *Files) listDivergedFiles(c datadir.Control, fork, end wal.Position) (fi
 		found := false
 		for t := fork.Timeline; t <= max(end.Timeline, fork.Timeline); t++ {
 			if have[t][n] {
-				files = append(files, wal.SegmentName(t, wal.LSN(n*c.SegmentSize), c.SegmentSize))
+				files = append(files, t.SegmentName(wal.LSN(n*c.SegmentSize), c.SegmentSize))
 				found = true
 			}
 		}
 		if !found {
-			missing = append(missing, wal.SegmentName(end.Timeline, wal.LSN(n*c.SegmentSize), c.SegmentSize))
+			missing = append(missing, end.Timeline.SegmentName(wal.LSN(n*c.SegmentSize), c.SegmentSize))
 		}
 	}
 	for t := fork.Timeline + 1; t <= end.Timeline; t++ {
-		if name := wal.HistoryFileName(t); fsutil.Exists(w.dir.WALFile(name)) {
+		if name := t.HistoryFileName(); fsutil.Exists(w.dir.WALFile(name)) {
 			files = append(files, name)
 		}
 	}

@@ -142,13 +142,13 @@ func (w *Files) scanToEnd(ctx context.Context, c datadir.Control, t wal.Timeline
 	}
 	limit := wal.LSN(files * c.SegmentSize)
 	if limit <= start {
-		return 0, fmt.Errorf("WAL segment %s is missing", wal.SegmentName(t, start, c.SegmentSize))
+		return 0, fmt.Errorf("WAL segment %s is missing", t.SegmentName(start, c.SegmentSize))
 	}
 	// Name both segments. Otherwise pg_waldump takes the segment size from the first file it finds, and fails if that
 	// file is preallocated and still empty.
 	dump := func(from wal.LSN, options ...string) (programs.Output, error) {
 		args := append(options, "--start="+from.String(), "--end="+limit.String(),
-			w.dir.WALFile(wal.SegmentName(t, from, c.SegmentSize)), w.dir.WALFile(wal.SegmentName(t, limit-1, c.SegmentSize)))
+			w.dir.WALFile(t.SegmentName(from, c.SegmentSize)), w.dir.WALFile(t.SegmentName(limit-1, c.SegmentSize)))
 		return w.programs.Run(ctx, programs.Invocation{Program: "pg_waldump", Args: args})
 	}
 	out, err := dump(start, "--quiet")
@@ -174,7 +174,7 @@ func (w *Files) scanToEnd(ctx context.Context, c datadir.Control, t wal.Timeline
 		if lsn, length, isSwitch, ok := parseLastRecord(out.Stdout); ok && isSwitch {
 			return lsn - lsn%wal.LSN(c.SegmentSize) + wal.LSN(c.SegmentSize), nil // the rest of the segment is unused
 		} else if ok {
-			return wal.RecordEnd(lsn, length, c.SegmentSize), nil
+			return lsn.RecordEnd(length, c.SegmentSize), nil
 		}
 	}
 	return 0, fmt.Errorf("no valid WAL record at or after %s: %s", start, programs.LastLines(out.Stderr, 2))

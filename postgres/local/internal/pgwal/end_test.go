@@ -22,7 +22,7 @@ func TestRecordEnd(t *testing.T) {
 		{0x1001FE0, 8208, 0x1004000 + 24 + 8}, // spans a whole page
 	}
 	for _, c := range cases {
-		if got := wal.RecordEnd(c.at, c.length, size); got != c.want {
+		if got := c.at.RecordEnd(c.length, size); got != c.want {
 			t.Errorf("%v + %d = %v, want %v", c.at, c.length, got, c.want)
 		}
 	}

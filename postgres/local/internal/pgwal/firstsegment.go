@@ -44,7 +44,7 @@ func (w *Files) CompleteFirstSegments(ctx context.Context, c datadir.Control) er
 			if !have[t][segment] || !have[ancestor.Timeline][segment] {
 				continue
 			}
-			to, from := wal.SegmentName(t, start, c.SegmentSize), wal.SegmentName(ancestor.Timeline, start, c.SegmentSize)
+			to, from := t.SegmentName(start, c.SegmentSize), ancestor.Timeline.SegmentName(start, c.SegmentSize)
 			if isNearest {
 				isNearest = false
 				if err := w.copyUnwrittenPages(to, from, start, end); err != nil {
@@ -74,7 +74,7 @@ func (w *Files) KeepFirstSegments(c datadir.Control) error {
 	}
 	timeline, end := h.Tip, wal.LSN(0)
 	for _, parent := range slices.Backward(h.Switches) {
-		name, newest := wal.SegmentName(timeline, parent.LSN, c.SegmentSize), Segments{w.dir, h, size}.path(parent.LSN)
+		name, newest := timeline.SegmentName(parent.LSN, c.SegmentSize), Segments{w.dir, h, size}.path(parent.LSN)
 		if !fsutil.Exists(newest) {
 			break
 		}
@@ -153,13 +153,13 @@ func (w *Files) RemoveEmptyTimelines(ctx context.Context, c datadir.Control, lea
 			if isEmpty := len(have[t]) == 1 && (w.endsBeforeSwitch(t, fork, c.SegmentSize) || endsAtSwitch()); !isEmpty {
 				return nil
 			}
-			names = append(names, wal.SegmentName(t, fork, c.SegmentSize))
+			names = append(names, t.SegmentName(fork, c.SegmentSize))
 		}
 		if err := w.dir.CheckStopped(); err != nil {
 			return err
 		}
 		w.log.Info("removing a timeline that has no WAL", "timeline", t)
-		for _, name := range append(names, wal.HistoryFileName(t)) { // The next start can finish an interrupted removal.
+		for _, name := range append(names, t.HistoryFileName()) { // The next start can finish an interrupted removal.
 			if err := atomicfile.Remove(w.dir.WALFile(name)); err != nil {
 				return err
 			}
@@ -174,7 +174,7 @@ func (w *Files) endsBeforeSwitch(t wal.Timeline, at wal.LSN, segmentSize uint64)
 	start := at - at%wal.LSN(segmentSize)
 	last := max(start, at-1)
 	page := last - last%datadir.PageSize
-	header, err := fsutil.ReadAt(w.dir.WALFile(wal.SegmentName(t, start, segmentSize)), int64(page-start), datadir.PageHeaderSize)
+	header, err := fsutil.ReadAt(w.dir.WALFile(t.SegmentName(start, segmentSize)), int64(page-start), datadir.PageHeaderSize)
 	return err == nil && !isWrittenPage(header, page)
 }
 

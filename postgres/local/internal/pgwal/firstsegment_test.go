@@ -61,10 +61,10 @@ func TestCompleteFirstSegments(t *testing.T) {
 			require.NoError(t, os.Mkdir(dir.Join("pg_wal"), 0o700))
 			switches := []wal.Switch{{Timeline: 1, LSN: fork}, {Timeline: 2, LSN: fork + datadir.PageSize}}
 			for _, h := range []wal.History{{Tip: 2, Switches: switches[:1]}, {Tip: 3, Switches: switches}} {
-				require.NoError(t, os.WriteFile(dir.WALFile(wal.HistoryFileName(h.Tip)), []byte(h.String()), 0o600))
+				require.NoError(t, os.WriteFile(dir.WALFile(h.Tip.HistoryFileName()), []byte(h.String()), 0o600))
 			}
 			for timeline, pages := range c.before {
-				require.NoError(t, os.WriteFile(dir.WALFile(wal.SegmentName(timeline, start, size)), segment(pages), 0o600))
+				require.NoError(t, os.WriteFile(dir.WALFile(timeline.SegmentName(start, size)), segment(pages), 0o600))
 			}
 			control := datadir.Control{SegmentSize: size}
 			control.Checkpoint = wal.Position{Timeline: 1, LSN: start}
@@ -72,7 +72,7 @@ func TestCompleteFirstSegments(t *testing.T) {
 			log := slog.New(slog.DiscardHandler)
 			require.NoError(t, New(Config{}, dir, programs.New(log), log).CompleteFirstSegments(t.Context(), control))
 			for timeline, pages := range c.after {
-				got, err := os.ReadFile(dir.WALFile(wal.SegmentName(timeline, start, size)))
+				got, err := os.ReadFile(dir.WALFile(timeline.SegmentName(start, size)))
 				require.NoError(t, err)
 				require.True(t, bytes.Equal(segment(pages), got), "timeline %d must have the pages %q", timeline, pages)
 			}

@@ -21,7 +21,7 @@ func (w *Files) FlushedWALEnd(ctx context.Context, end wal.Position) (_ wal.LSN,
 		return 0, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
 	return endOfPartialRecord(ctx, end.LSN, func(at wal.LSN, n int) ([]byte, error) {
-		file := w.dir.WALFile(wal.SegmentName(end.Timeline, at, c.SegmentSize))
+		file := w.dir.WALFile(end.Timeline.SegmentName(at, c.SegmentSize))
 		return fsutil.ReadAt(file, int64(uint64(at)%c.SegmentSize), n)
 	})
 }

@@ -77,7 +77,7 @@ func (w *Files) hasWALUpTo(at wal.Position, segmentSize uint64) bool {
 	const remainingLengthOffset = 16 // XLogPageHeaderData.xlp_rem_len
 	start := (at.LSN - 1) / datadir.PageSize * datadir.PageSize
 	offset := int64(uint64(start) % segmentSize)
-	page, err := fsutil.ReadAt(w.dir.WALFile(wal.SegmentName(at.Timeline, start, segmentSize)), offset, datadir.PageSize)
+	page, err := fsutil.ReadAt(w.dir.WALFile(at.Timeline.SegmentName(start, segmentSize)), offset, datadir.PageSize)
 	if err != nil || !isWrittenPage(page, start) {
 		return false
 	}

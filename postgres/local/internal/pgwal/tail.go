@@ -20,7 +20,7 @@ func (w *Files) scanTailToEnd(ctx context.Context, c datadir.Control, t wal.Time
 	size := wal.LSN(c.SegmentSize)
 	last := start - start%size
 	for have[uint64((last+size)/size)] {
-		header, err := fsutil.ReadAt(w.dir.WALFile(wal.SegmentName(t, last+size, c.SegmentSize)), 0, datadir.PageHeaderSize)
+		header, err := fsutil.ReadAt(w.dir.WALFile(t.SegmentName(last+size, c.SegmentSize)), 0, datadir.PageHeaderSize)
 		if err != nil {
 			return 0, err
 		}

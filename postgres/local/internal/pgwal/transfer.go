@@ -35,7 +35,7 @@ func (s Segments) path(at wal.LSN) string {
 			timeline = sw.Timeline
 		}
 	}
-	return s.dir.WALFile(wal.SegmentName(timeline, at, uint64(s.size)))
+	return s.dir.WALFile(timeline.SegmentName(at, uint64(s.size)))
 }
 
 // eachFile calls f for the part of data, which begins at the given position, that lies in each file. It syncs the files.
@@ -99,5 +99,5 @@ func (s Segments) HasRecord(replayed, end wal.LSN) (bool, error) {
 		replayed += datadir.PageHeaderSize
 	}
 	length, err := s.Read(replayed, replayed+lengthSize)
-	return wal.RecordEnd(replayed, uint64(binary.NativeEndian.Uint32(length)), uint64(s.size)) <= end, err
+	return replayed.RecordEnd(uint64(binary.NativeEndian.Uint32(length)), uint64(s.size)) <= end, err
 }

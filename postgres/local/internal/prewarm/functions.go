@@ -60,7 +60,7 @@ type functionInstance struct {
 // isTempFunctionDropped reports whether a statement failed because the temporary function that it calls has been dropped. The
 // server does not translate this message.
 func isTempFunctionDropped(err error) bool {
-	return sqlState(err) == "XX000" && strings.Contains(err.Error(), "cache lookup failed for type")
+	return pgsql.SQLState(err) == "XX000" && strings.Contains(err.Error(), "cache lookup failed for type")
 }
 
 // create creates the function for the lifetime of the session.
@@ -71,7 +71,7 @@ func (f tempFunction) create(ctx context.Context, conn *pgconn.PgConn) error {
 }
 
 func (f tempFunction) explainMissingLibrary(err error) error {
-	if sqlState(err) != undefinedFile {
+	if pgsql.SQLState(err) != undefinedFile {
 		return err
 	}
 	return fmt.Errorf("the library %s is not installed; install PostgreSQL's contrib modules, or set prewarm to off: %w",
@@ -171,7 +171,7 @@ func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn)
 }
 
 // isRejectedByHBA reports whether a login failed because of pg_hba.conf, which may admit the agent to some databases only.
-func isRejectedByHBA(err error) bool { return sqlState(err) == "28000" }
+func isRejectedByHBA(err error) bool { return pgsql.SQLState(err) == "28000" }
 
 func (w *Warmer) lockTempFunctions(ctx context.Context) error {
 	select {

@@ -78,12 +78,3 @@ func listDatabases(ctx context.Context, conn *pgconn.PgConn) (map[uint32]string,
 	}
 	return names, result.Err
 }
-
-// sqlState returns the SQLSTATE of err, or "" if it does not come from the server.
-func sqlState(err error) string {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
-		return pgErr.Code
-	}
-	return ""
-}

@@ -193,7 +193,7 @@ func loadBatch(ctx context.Context, conn *pgconn.PgConn, batch []extent) (done b
 	if isTempFunctionDropped(err) {
 		return false, errors.New("the primary's prewarming session has ended")
 	}
-	switch sqlState(err) {
+	switch pgsql.SQLState(err) {
 	case "57014", "40001", "40P01": // statement_timeout, or a recovery conflict
 		return false, nil
 	case "55P03", "22023", "42P01", "XX000": // lock_timeout, or truncated or dropped

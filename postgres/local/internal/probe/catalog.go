@@ -2,7 +2,6 @@ package probe
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -71,15 +70,6 @@ const catalogSQL = `WITH sessions AS (
 			FROM pg_database d WHERE (datallowconn OR NOT datistemplate) AND datconnlimit <> -2))`
 
 func readCatalog(ctx context.Context, conn *pgconn.PgConn) (c catalogFacts, _ error) {
-	err := queryJSON(ctx, conn, &c, catalogSQL, pgclient.ProbeApplicationName)
+	err := pgsql.QueryJSON(ctx, conn, &c, catalogSQL, pgclient.ProbeApplicationName)
 	return c, err
-}
-
-// queryJSON decodes the value of a query into result, unless it is null.
-func queryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
-	text, err := pgsql.QueryText(ctx, conn, sql, args...)
-	if err != nil || text == "" {
-		return err
-	}
-	return json.Unmarshal([]byte(text), result)
 }

@@ -2,7 +2,6 @@ package probe
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -45,11 +44,7 @@ func (m *monitor) Inspect(ctx context.Context) (inspection feature.Inspection, e
 		return inspection, err
 	}
 	defer pgsql.Close(conn)
-	text, err := pgsql.QueryText(ctx, conn, inspectSQL)
-	if err != nil {
-		return inspection, err
-	}
-	if err := json.Unmarshal([]byte(text), &inspection); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &inspection, inspectSQL); err != nil {
 		return inspection, err
 	}
 	inspection.Indicators, err = m.Sample(ctx, conn)

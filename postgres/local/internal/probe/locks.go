@@ -51,7 +51,7 @@ func probeBlockingTransactions(ctx context.Context, conn *pgconn.PgConn, db data
 		GID, Since, Table string
 		Idle              bool
 	}
-	if err := queryJSON(ctx, conn, &b, blockerSQL); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &b, blockerSQL); err != nil {
 		return queryFailedResult(feature.ProbeLocks, db, err)
 	}
 	holder := fmt.Sprintf("process %d has been in a transaction", b.PID)

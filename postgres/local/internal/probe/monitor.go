@@ -20,7 +20,7 @@ type monitor struct {
 
 // Attach adds probes, profiles, inspections, indicators and the verification of the data to a server.
 func Attach(c component.Core, f *component.Features) {
-	m := &monitor{Core: c, Verifier: verify.New(verify.Config{Name: c.Name, Scope: c.Scope}, c.Dir, c.Client, c.Remote, c.Log)}
+	m := &monitor{Core: c, Verifier: verify.New(c)}
 	m.Sampler = indicators.New(indicators.Config{Now: c.Now, UnverifiedChecksumFailure: m.unverifiedChecksumFailure}, c.Programs, c.Client)
 	f.Monitor = m
 	f.Probe = m

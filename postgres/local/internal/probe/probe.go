@@ -94,8 +94,7 @@ func (p prober) connect(ctx context.Context, t pgclient.Target) (*pgconn.PgConn,
 	defer cancel()
 	for i := 0; ; i++ {
 		conn, err := p.client.ConnectWithoutRecordingLogin(ctx, t)
-		var refusal *pgconn.PgError
-		isFull := errors.As(err, &refusal) && refusal.Code == tooManyConnections
+		isFull := pgsql.SQLState(err) == tooManyConnections
 		if !isFull || i == retries {
 			return conn, err
 		}

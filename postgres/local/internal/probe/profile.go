@@ -3,8 +3,6 @@ package probe
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -109,17 +107,14 @@ func (m *monitor) Profile(ctx context.Context) (_ feature.Profile, err error) {
 	if err != nil {
 		return feature.Profile{}, err
 	}
-	text, err := pgsql.QueryText(ctx, conn, profileSQL, m.PeerHost, m.Client.WorkingCredentials(pgclient.Replication).Username)
-	if err != nil {
-		return feature.Profile{}, err
-	}
 	var row struct {
 		feature.Profile
 		Replayed  string
 		Databases []string
 		Commands  map[string]string
 	}
-	if err := json.Unmarshal([]byte(text), &row); err != nil {
+	replicationUser := m.Client.WorkingCredentials(pgclient.Replication).Username
+	if err := pgsql.QueryJSON(ctx, conn, &row, profileSQL, m.PeerHost, replicationUser); err != nil {
 		return feature.Profile{}, err
 	}
 	p := row.Profile
@@ -159,8 +154,7 @@ func missingLocales(ctx context.Context, conn *pgconn.PgConn, uses []feature.Dep
 			continue
 		}
 		_, err := pgsql.QueryText(ctx, conn, "SELECT set_config('lc_time', $1, true)", d.Name)
-		var refusal *pgconn.PgError
-		if errors.As(err, &refusal) && refusal.Code == invalidParameterValue {
+		if pgsql.SQLState(err) == invalidParameterValue {
 			missing = append(missing, d.Name)
 		} else if err != nil {
 			return nil, err
@@ -214,9 +208,6 @@ func (m *monitor) queryDatabaseDependencies(ctx context.Context, name string) (u
 		return nil, err
 	}
 	defer pgsql.Close(conn)
-	text, err := pgsql.QueryText(ctx, conn, dependenciesSQL)
-	if err == nil {
-		err = json.Unmarshal([]byte(text), &uses)
-	}
+	err = pgsql.QueryJSON(ctx, conn, &uses, dependenciesSQL)
 	return uses, err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 const maxListedTables = 10
@@ -20,7 +21,7 @@ const unloggedSQL = `SELECT json_agg(oid::regclass ORDER BY oid) FROM pg_class c
 // probeUnloggedTables reports the tables whose rows no standby has.
 func probeUnloggedTables(ctx context.Context, conn *pgconn.PgConn, db database) feature.ProbeResult {
 	var tables []string
-	if err := queryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, &tables, unloggedSQL); err != nil {
 		return queryFailedResult(feature.ProbeLogged, db, err)
 	}
 	if len(tables) == 0 {

@@ -2,7 +2,6 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -33,8 +32,7 @@ func (in *Inspector) fetchWALChunk(ctx context.Context, from postgres.Source, at
 		defer pgsql.Close(conn)
 		piece, err = firstWALChunk(ctx, conn, at)
 	}
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) && pgErr.Code == sqlstateUndefinedFile {
+	if pgsql.SQLState(err) == sqlstateUndefinedFile {
 		err = fmt.Errorf("%w: %w", postgres.ErrWALRemoved, err)
 	}
 	if err != nil {

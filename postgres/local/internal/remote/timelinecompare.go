@@ -59,7 +59,7 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 // timelineStartMatches reports whether a timeline starts with the same record locally and on the source.
 func (in *Inspector) timelineStartMatches(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := bytesThroughRecordHeader(at.LSN, segment)
-	own, err := fsutil.ReadAt(in.dir.WALFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
+	own, err := fsutil.ReadAt(in.dir.WALFile(at.Timeline.SegmentName(at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
 		return false, fmt.Errorf("read the start of timeline %d from local WAL: %w", at.Timeline, err)

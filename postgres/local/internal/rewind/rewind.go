@@ -402,8 +402,7 @@ func (r *Rewinder) checkWALCompleteAfterRewind(c datadir.Control, archive bool) 
 		if !present[n] {
 			return fmt.Errorf("%w: recovery needs WAL from %s, but the source no longer has segment %s, so the member must "+
 				"be reinitialized",
-				postgres.ErrRewindImpossible, start, wal.SegmentName(c.Checkpoint.Timeline, wal.LSN(n*c.SegmentSize),
-					c.SegmentSize))
+				postgres.ErrRewindImpossible, start, c.Checkpoint.Timeline.SegmentName(wal.LSN(n*c.SegmentSize), c.SegmentSize))
 		}
 	}
 	return nil

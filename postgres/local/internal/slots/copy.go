@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -165,8 +163,7 @@ func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, fi
 		'catalog_xmin', catalog_xmin::text::bigint, 'failover', (to_jsonb(s)->>'failover')::bool, 'state', translate(`+state+`, E'\n', '')))
 		FROM pg_catalog.pg_replication_slots s WHERE NOT pg_catalog.pg_is_in_recovery() AND NOT temporary
 		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
-	var denied *pgconn.PgError
-	if files && errors.As(err, &denied) && denied.Code == "42501" {
+	if files && pgsql.SQLState(err) == "42501" {
 		return nil, fmt.Errorf("%w: to allow copying logical slots, run GRANT EXECUTE ON FUNCTION "+
 			"pg_read_binary_file(text) TO %s on the leader", err, pgsql.QuoteIdent(m.client.WorkingCredentials(pgclient.Rewind).Username))
 	}

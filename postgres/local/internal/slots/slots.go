@@ -287,8 +287,7 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 
 // isMissingDatabase reports whether a login failed because its database does not exist.
 func isMissingDatabase(err error) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && pgErr.Code == "3D000"
+	return pgsql.SQLState(err) == "3D000"
 }
 
 // missingDatabaseError reports that a logical slot cannot be created because its database does not exist. DROP DATABASE

@@ -11,7 +11,7 @@ import (
 )
 
 func historyPath(dir *datadir.Dir, tl wal.Timeline) string {
-	return dir.WALFile(wal.HistoryFileName(tl))
+	return dir.WALFile(tl.HistoryFileName())
 }
 
 // LatestInControl returns the latest timeline that pg_control knows.
@@ -46,7 +46,7 @@ func QueueHistoryFile(dir *datadir.Dir, tl wal.Timeline) error {
 }
 
 func readyPath(dir *datadir.Dir, tl wal.Timeline) string {
-	return dir.Join("pg_wal", "archive_status", wal.HistoryFileName(tl)+".ready")
+	return dir.Join("pg_wal", "archive_status", tl.HistoryFileName()+".ready")
 }
 
 // InstallLeaderHistory writes the history files that lead from the server's timeline to that of leader, and replaces

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -39,10 +38,6 @@ func (connect connector) exec(ctx context.Context, database, sql string) error {
 // unchanged.
 func (connect connector) queryJSON(ctx context.Context, database, sql string, result any) error {
 	return connect.withSession(ctx, database, func(conn *pgconn.PgConn) error {
-		text, err := pgsql.QueryText(ctx, conn, sql)
-		if err != nil || text == "" {
-			return err
-		}
-		return json.Unmarshal([]byte(text), result)
+		return pgsql.QueryJSON(ctx, conn, result, sql)
 	})
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/slots"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // The stream for the standbys is a tar archive in gzip format. Its first entry is the manifest. The others are the
@@ -161,7 +160,7 @@ func neededByStandby(e clusterFile, control datadir.Control) bool {
 	// reset the WAL, so there is rarely more than one.
 	at := control.Checkpoint
 	name := strings.TrimPrefix(e.path, "pg_wal/")
-	return name <= wal.SegmentName(at.Timeline, at.LSN+datadir.PageSize, control.SegmentSize)
+	return name <= at.Timeline.SegmentName(at.LSN+datadir.PageSize, control.SegmentSize)
 }
 
 func writeStream(ctx context.Context, w io.Writer, dataDir string, m streamManifest, entries []clusterFile) error {

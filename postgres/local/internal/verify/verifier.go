@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -30,12 +31,9 @@ type verdict struct {
 	Compared bool      `json:"compared"` // with at least one peer
 }
 
-// Config names the member and its cluster.
-type Config struct{ Name, Scope string }
-
 // Verifier runs verifications and remembers the last verdict. It is safe for concurrent use.
 type Verifier struct {
-	cfg    Config
+	cfg    component.Core
 	dir    *datadir.Dir
 	client *pgclient.Client
 	remote *remote.Inspector
@@ -46,12 +44,12 @@ type Verifier struct {
 }
 
 // New returns a Verifier with the verdict that is saved in the state directory.
-func New(cfg Config, dir *datadir.Dir, client *pgclient.Client, inspector *remote.Inspector, log *slog.Logger) *Verifier {
-	v := &Verifier{cfg: cfg, dir: dir, client: client, remote: inspector, log: log, sem: make(chan struct{}, 1)}
+func New(c component.Core) *Verifier {
+	v := &Verifier{cfg: c, dir: c.Dir, client: c.Client, remote: c.Remote, log: c.Log, sem: make(chan struct{}, 1)}
 	var saved verdict
-	if text, found := dir.ReadMarker(verdictFile); found {
+	if text, found := v.dir.ReadMarker(verdictFile); found {
 		if err := json.Unmarshal([]byte(text), &saved); err != nil {
-			log.Warn("failed to read the result of the last data verification", "error", err)
+			v.log.Warn("failed to read the result of the last data verification", "error", err)
 		}
 	}
 	v.last.Store(&saved)
