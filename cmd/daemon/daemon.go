@@ -25,14 +25,12 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
 	"github.com/pgregent/pgregent/cmd/internal/spans"
-	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/security/binding"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
@@ -131,7 +129,7 @@ func (d *daemon) logFatal(err error) error {
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
 	d.log.Log(context.Background(), logging.LevelCritical, message, "error", err)
-	if errors.Is(err, embedded.ErrRemoved) || errors.Is(err, binding.ErrMismatch) {
+	if errors.Is(err, embedded.ErrRemoved) || errors.Is(err, pki.ErrBindingMismatch) {
 		return exitNotMember
 	}
 	if d.config.Log.Dir == "" {
@@ -228,7 +226,7 @@ func (d *daemon) run(ctx context.Context) error {
 		SetCertificateNames: d.certificateNameSetter(),
 		Listener:            c.Listener,
 		OnReload:            d.reload,
-		Ready:               func() { systemd.Notify("READY=1") }, Log: d.log, Version: d.options.version(),
+		Ready:               func() { osproc.NotifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(inContainerEnv) != "",
 		// The kubelet sets this variable in every container.
@@ -251,7 +249,7 @@ func (d *daemon) run(ctx context.Context) error {
 	go d.detachOnSignal(ctx, node)
 	go prefetchMemberAddresses(ctx, node)
 	go d.runPeriodicDeepChecks(ctx, node)
-	context.AfterFunc(ctx, func() { systemd.Notify("STOPPING=1") })
+	context.AfterFunc(ctx, func() { osproc.NotifySystemd("STOPPING=1") })
 	defer d.startSpanExport(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
@@ -345,11 +343,11 @@ func (d *daemon) reloadOnSIGHUP(ctx context.Context, node *ha.Node) {
 		case <-ctx.Done():
 			return
 		case <-d.reloadSignals:
-			systemd.Notify("RELOADING=1\n" + monotonicUsec())
+			osproc.NotifySystemd("RELOADING=1\n" + monotonicUsec())
 			if _, err := node.Reload(ctx); err != nil {
 				d.log.Error("failed to reload the configuration", "error", err)
 			}
-			systemd.Notify("READY=1")
+			osproc.NotifySystemd("READY=1")
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/ha"
-	"github.com/pgregent/pgregent/internal/embedded/detach"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 )
 
 // detachCommand returns the command that stops the agent and leaves PostgreSQL running.
@@ -35,7 +35,7 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	if c.IsWitness() {
 		return errors.New("detach: a witness has no PostgreSQL; restart it, or send its agent SIGUSR2 to leave etcd running")
 	}
-	pid, err := detach.StopAgent(ctx, c.StateDir())
+	pid, err := guardclient.DetachAgent(ctx, c.StateDir())
 	if err != nil {
 		return err
 	}

@@ -9,11 +9,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/embedded/detach"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // runWithEmbeddedEtcd runs the member while it supervises the embedded etcd. If the member is removed from the etcd
@@ -70,7 +69,7 @@ func (d *daemon) stopRemovedMember(ctx context.Context) error {
 	defer cancel()
 	if pid, ok := fence.FindPostmaster(d.config.PostgreSQL.DataDir); ok && !d.config.IsWitness() {
 		d.log.Warn("stopping PostgreSQL because this member was removed from the cluster", "pid", pid)
-		if err := detach.SignalAndWait(ctx, pid, syscall.SIGINT); err != nil { // a fast shutdown
+		if err := osproc.SignalAndWait(ctx, pid, syscall.SIGINT); err != nil { // a fast shutdown
 			return fmt.Errorf("stop PostgreSQL (PID %d): %w", pid, err)
 		}
 	}
@@ -97,10 +96,10 @@ func (d *daemon) idleAsWitness(ctx context.Context) {
 		embedded.AwaitServing(wait, *d.config.Embedded)
 		cancel()
 	}
-	systemd.Notify("READY=1")
+	osproc.NotifySystemd("READY=1")
 	go d.runCertificateRenewal(ctx, nil)
 	<-ctx.Done()
-	systemd.Notify("STOPPING=1")
+	osproc.NotifySystemd("STOPPING=1")
 }
 
 // embeddedMemberLister returns the function for ha.Config.Roster, which lists the data members. The list

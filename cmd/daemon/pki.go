@@ -16,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/setup"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/security/binding"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/service/protected"
@@ -107,7 +106,7 @@ func (d *daemon) refuseIfCopiedFromOtherMachine() error {
 	}
 	if id, err := pki.Dir(c.PKI.Dir).Identity(); err == nil && id.Name != c.Name {
 		return fmt.Errorf("%w: name is %s, but the certificate in %s belongs to %s, and not even pgregent member claim renames a "+
-			"member; restore the previous name, or add a new member with pgregent join", binding.ErrMismatch, c.Name, c.PKI.Dir, id.Name)
+			"member; restore the previous name, or add a new member with pgregent join", pki.ErrBindingMismatch, c.Name, c.PKI.Dir, id.Name)
 	}
 	if err := pki.Dir(c.PKI.Dir).CheckBinding(c.Name, c.PostgreSQL.DataDir); err != nil {
 		return fmt.Errorf("%w; add a copy with pgregent join under another name, or, if %s itself was moved or its "+

@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // awaitDCSAndCheckName waits until the DCS responds and checks that no other member uses this member's name (see
@@ -43,7 +43,7 @@ func (d *daemon) awaitDCSAndCheckName(ctx context.Context, node *ha.Node) error 
 				return abort(err)
 			}
 			// Without this, systemd stops a unit of Type=notify after TimeoutStartSec.
-			systemd.Notify("READY=1")
+			osproc.NotifySystemd("READY=1")
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/failsafe"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/format/versioned"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // checkStoredFormats returns an error if one of the agent's files has a format that this release does not support.
@@ -23,7 +23,7 @@ func (n *Node) checkStoredFormats() error {
 		format versioned.Format
 	}{
 		{n.stateDir, n.cfg.StateDir, lineage.StateFormat},
-		{n.stateDir, n.cfg.StateDir, knownstate.Format},
+		{n.stateDir, n.cfg.StateDir, cluster.KnownStateFormat},
 		{n.stateDir, n.cfg.StateDir, failsafe.VoterFormat},
 		{n.stateDir, n.cfg.StateDir, failsafe.PeersFormat},
 		{n.deps.DataDisk, "the data directory", failsafe.DisconnectFormat},

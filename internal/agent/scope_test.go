@@ -12,7 +12,6 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // inFailsafeCluster runs f on a cluster of three whose members have all saved the complete failsafe list.
@@ -118,7 +117,7 @@ func TestFormerMemberStartsIndependentCluster(t *testing.T) {
 	inFailsafeCluster(t, func(t *testing.T, b *bubble) {
 		former := b.leader()
 		shutDown(t, former)
-		require.NoError(t, os.Remove(filepath.Join(former.stateDir, knownstate.File)))
+		require.NoError(t, os.Remove(filepath.Join(former.stateDir, cluster.KnownStateFile)))
 		b.startInScope(former, "copy")
 		b.until("the member accepts writes", time.Minute, func() bool { return former.node.Report().Writable })
 	})

@@ -12,7 +12,6 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
-	"github.com/pgregent/pgregent/internal/format/spelling"
 )
 
 func badRequest(format string, args ...any) *textResponse {
@@ -95,7 +94,7 @@ func rejectMisspelledField(m map[string]any, known ...string) *textResponse {
 		if slices.Contains(known, k) {
 			continue
 		}
-		if near := spelling.Suggest(k, known); near != "" {
+		if near := humanize.Suggest(k, known); near != "" {
 			return badRequest("%s: unknown field; did you mean %s?", humanize.QuoteInput(k), near)
 		}
 	}

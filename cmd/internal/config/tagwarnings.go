@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
-	"github.com/pgregent/pgregent/internal/format/spelling"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -34,7 +34,7 @@ func tagWarnings(t cluster.Tags) []string {
 		case name == "replicatefrom" && !isText:
 			warn("tags.replicatefrom is ignored: expected a member name in quotes")
 		case !slices.Contains(known, name):
-			if near := spelling.Suggest(name, known); near != "" {
+			if near := humanize.Suggest(name, known); near != "" {
 				warn("tags.%s is a custom tag and has no effect; did you mean %s?", redact.Printable(name), near)
 			}
 		}

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/logging"
-	"github.com/pgregent/pgregent/cmd/internal/systemd"
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
@@ -135,10 +135,10 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 	// The proxy is ready without a primary, because it holds connections. An outage of the cluster must not block the units
 	// that are ordered after it.
 	log.Info("proxy started", "version", version)
-	systemd.Notify("READY=1")
+	osproc.NotifySystemd("READY=1")
 
 	logPrimaryUntilDone(ctx, watcher, log)
-	systemd.Notify("STOPPING=1")
+	osproc.NotifySystemd("STOPPING=1")
 	log.Info("proxy is stopping", "sessions", p.Stats(proxy.Primary).Sessions+p.Stats(proxy.Read).Sessions)
 	return nil
 }

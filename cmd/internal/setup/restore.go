@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -41,7 +41,7 @@ func (l layout) hasInterruptedRestore() bool {
 }
 
 func (l layout) hasRunAgent() bool {
-	_, err := os.Stat(filepath.Join(l.stateDir(), knownstate.File))
+	_, err := os.Stat(filepath.Join(l.stateDir(), cluster.KnownStateFile))
 	return !errors.Is(err, os.ErrNotExist)
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/service/backups"
 	"github.com/pgregent/pgregent/internal/service/protected"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 func TestRestoredSettings(t *testing.T) {
@@ -52,6 +52,6 @@ func TestOnlyAnUnusedRestoreIsDiscarded(t *testing.T) {
 	require.False(t, elsewhere.hasInterruptedRestore())
 
 	require.NoError(t, os.Mkdir(l.stateDir(), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(l.stateDir(), knownstate.File), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(l.stateDir(), cluster.KnownStateFile), nil, 0o600))
 	require.False(t, l.hasInterruptedRestore())
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // memberRetention is how long a member's key must be absent before the member is dropped from State.Members.
@@ -41,7 +40,7 @@ type KnownStateTracker struct {
 	log  *slog.Logger
 	disk component.Disk
 
-	knownstate.State
+	cluster.KnownState
 
 	memberLastSeenAt map[string]time.Duration // when each member's key was last present
 
@@ -72,19 +71,19 @@ func newKnownStateTracker(env component.Env) *KnownStateTracker {
 
 // Load reads the state that an earlier process saved. Without a usable file the member starts with no state.
 func (t *KnownStateTracker) Load() {
-	b, err := t.disk.Load(knownstate.File)
+	b, err := t.disk.Load(cluster.KnownStateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	var state knownstate.State
+	var state cluster.KnownState
 	if err == nil {
-		err = knownstate.Format.Unmarshal(b, &state)
+		err = cluster.KnownStateFormat.Unmarshal(b, &state)
 	}
 	if err != nil {
-		t.log.Warn("ignoring unreadable copy of the DCS state", "file", knownstate.File, "error", err)
+		t.log.Warn("ignoring unreadable copy of the DCS state", "file", cluster.KnownStateFile, "error", err)
 		return
 	}
-	t.State = state
+	t.KnownState = state
 	if t.isFromAnotherScope() {
 		t.log.Warn("scope has changed since the agent last ran", "scope", t.self.Scope, "saved_scope", t.Scope)
 	}
@@ -101,7 +100,7 @@ func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, recor
 		return // The DCS is empty or the cluster is being created. The saved state remains the newest.
 	}
 	if c.Initialize.Valid() && c.Initialize.SystemID != t.SystemID {
-		t.State = knownstate.State{SystemID: c.Initialize.SystemID}
+		t.KnownState = cluster.KnownState{SystemID: c.Initialize.SystemID}
 	}
 	changed := t.Scope != t.self.Scope
 	t.Scope = t.self.Scope
@@ -144,7 +143,7 @@ func (t *KnownStateTracker) LastEpoch() uint64 {
 // than the other members' copies, so they do not write theirs back.
 func (t *KnownStateTracker) ForgetSavedKeys() {
 	t.dirty = t.dirty || t.SystemID != ""
-	t.State = knownstate.State{Lease: lease.Record{Epoch: t.LastEpoch(), Incarnations: t.Lease.Incarnations, Void: true}}
+	t.KnownState = cluster.KnownState{Lease: lease.Record{Epoch: t.LastEpoch(), Incarnations: t.Lease.Incarnations, Void: true}}
 }
 
 // SetHasClusterData sets whether the local data directory still belongs to the cluster whose DCS keys were saved. Only
@@ -273,14 +272,14 @@ func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 		defer func() { t.saving = false }()
 		for t.dirty {
 			t.dirty = false
-			b, err := knownstate.Format.Marshal(t.State)
+			b, err := cluster.KnownStateFormat.Marshal(t.KnownState)
 			if err == nil {
-				err = t.disk.Save(ctx, knownstate.File, b)
+				err = t.disk.Save(ctx, cluster.KnownStateFile, b)
 			}
 			if err != nil {
 				t.dirty = true
-				t.log.Log(ctx, t.logLimiter.Level(knownstate.File, t.host.Now()), "failed to save the copy of the DCS state",
-					"file", knownstate.File, "error", err)
+				t.log.Log(ctx, t.logLimiter.Level(cluster.KnownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
+					"file", cluster.KnownStateFile, "error", err)
 				return
 			}
 		}

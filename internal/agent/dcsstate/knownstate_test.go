@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // A leader that abandons its promotion may have replaced its WAL. One that is promoted again has only continued it.
@@ -23,7 +22,7 @@ func TestWALMayBeReplaced(t *testing.T) {
 	}
 	first := cluster.Promotion{Timeline: 3, LSN: 0x100, ID: "4-b/s1"}
 	known := record(4, cluster.LeaseMetadata{Promotion: first})
-	tracker := KnownStateTracker{State: knownstate.State{SystemID: "1", Lease: known}}
+	tracker := KnownStateTracker{KnownState: cluster.KnownState{SystemID: "1", Lease: known}}
 
 	sameTimeline := cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 0x200, ID: "5-b/s1"}}
 	require.True(t, tracker.LeaderMayHaveRewound(record(5, sameTimeline)))
@@ -36,15 +35,15 @@ func TestWALMayBeReplaced(t *testing.T) {
 // Under a Patroni leader, an erased lease record is not written back. Its epoch must outlast a restart of the agent (I4).
 func TestErasedEpochIsSaved(t *testing.T) {
 	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize, Value: []byte("7000000000000000001"), Version: 1}})
-	state := knownstate.State{SystemID: c.Initialize.SystemID, Lease: lease.Record{Epoch: 4}}
+	state := cluster.KnownState{SystemID: c.Initialize.SystemID, Lease: lease.Record{Epoch: 4}}
 	for range 2 {
-		tracker := KnownStateTracker{host: stoppedClock{}, State: state}
+		tracker := KnownStateTracker{host: stoppedClock{}, KnownState: state}
 		tracker.Observe(dcs.Snapshot{}, &c, lease.Record{}, false)
 		require.EqualValues(t, 4, tracker.LastEpoch())
-		saved, err := knownstate.Format.Marshal(tracker.State)
+		saved, err := cluster.KnownStateFormat.Marshal(tracker.KnownState)
 		require.NoError(t, err)
-		state = knownstate.State{}
-		require.NoError(t, knownstate.Format.Unmarshal(saved, &state))
+		state = cluster.KnownState{}
+		require.NoError(t, cluster.KnownStateFormat.Unmarshal(saved, &state))
 	}
 }
 

@@ -3,7 +3,6 @@ package dcsstate
 import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
 )
 
 // A member can be restarted under another scope. Its saved state then describes the DCS keys of its former cluster.
@@ -43,6 +42,6 @@ func (t *KnownStateTracker) DiscardFormerScope(c *cluster.Cluster, local dynconf
 	startsStandbyCluster := config.StandbyCluster && !wasStandbyCluster
 	if c.Initialize.Valid() || startsStandbyCluster {
 		t.log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)
-		t.State = knownstate.State{}
+		t.KnownState = cluster.KnownState{}
 	}
 }

@@ -66,7 +66,7 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, guar
 	}
 }
 
-// Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
+// Package dynconfig does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
 const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 
 // ResetFromGuard rebuilds the lease state from the guard's epoch, deadline and nonce, a random ID of the guard process.

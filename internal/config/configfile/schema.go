@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
-	"github.com/pgregent/pgregent/internal/format/spelling"
 )
 
 // Setting types, worded as they appear in error messages.
@@ -50,7 +50,7 @@ func checkSchema(tree map[string]any) (warnings []string, errs []error) {
 			case table != nil && isCustomMethodSection(tree, path):
 			default:
 				w := fmt.Sprintf("%s is not a known setting and is ignored", path)
-				if near := spelling.Suggest(path, slices.Sorted(maps.Keys(Schema()))); near != "" {
+				if near := humanize.Suggest(path, slices.Sorted(maps.Keys(Schema()))); near != "" {
 					w += "; did you mean " + near + "?"
 				}
 				warnings = append(warnings, w)

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
-	"github.com/pgregent/pgregent/internal/format/spelling"
 )
 
 // InvalidValue describes an invalid value in the dynamic configuration.
@@ -113,7 +113,7 @@ func unknownKeyWarnings(parent, name string, in map[string]any) []string {
 	case parent != "" && settingTypes[name] != "":
 		return []string{msg + "; move it to the top level, out of " + parent}
 	}
-	if near := spelling.Suggest(path, names); near != "" {
+	if near := humanize.Suggest(path, names); near != "" {
 		msg += "; did you mean " + near + "?"
 	}
 	return []string{msg}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/agent/guardclient"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/embedded/detach"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
@@ -77,7 +77,7 @@ func (m *movingMachine) ReplaceConfig() error {
 }
 
 func (m *movingMachine) DetachAgent(ctx context.Context) error {
-	_, err := detach.StopAgent(ctx, m.from.file.StateDir())
+	_, err := guardclient.DetachAgent(ctx, m.from.file.StateDir())
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // RecoverOptions configures [Member.Recover].
@@ -123,8 +123,8 @@ func (l localEtcd) LastKnownKeys(ctx context.Context) dcs.Snapshot {
 	if snapshot := cached.Snapshot(); len(snapshot.Items) > 0 {
 		return snapshot
 	}
-	saved, _ := os.ReadFile(filepath.Join(l.member.file.StateDir(), knownstate.File))
-	return knownstate.ParseSnapshot(saved)
+	saved, _ := os.ReadFile(filepath.Join(l.member.file.StateDir(), cluster.KnownStateFile))
+	return cluster.ParseKnownSnapshot(saved)
 }
 
 // RestartAsOnlyVoter implements ops.SurvivingMachine.

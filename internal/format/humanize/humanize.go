@@ -1,4 +1,4 @@
-// Package humanize formats values for messages that people read.
+// Package humanize formats values for messages that people read, and suggests corrections for misspelled names.
 package humanize
 
 import (

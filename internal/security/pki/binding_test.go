@@ -5,15 +5,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/pgregent/pgregent/internal/security/binding"
 )
 
 func TestUnreadableBindingIsNoMismatch(t *testing.T) {
 	d := Dir(t.TempDir())
-	require.ErrorIs(t, d.CheckBinding("pg1", "/data"), binding.ErrMismatch)
+	require.ErrorIs(t, d.CheckBinding("pg1", "/data"), ErrBindingMismatch)
 	require.NoError(t, os.Mkdir(d.bindingFile(), 0o700))
 	err := d.CheckBinding("pg1", "/data")
 	require.Error(t, err)
-	require.NotErrorIs(t, err, binding.ErrMismatch)
+	require.NotErrorIs(t, err, ErrBindingMismatch)
 }

@@ -1,5 +1,5 @@
 // Package cluster defines the records that members share through the DCS: the keys and JSON values of Patroni 4, byte
-// for byte, and the metadata in pgregent's lease record.
+// for byte, the metadata in pgregent's lease record, and the copy of the DCS that each member saves.
 //
 // Decoding is as tolerant as Patroni's and never panics. A malformed value yields an empty record with an error, so
 // that callers can distinguish an absent key from an unreadable one. The package performs no I/O, imports no

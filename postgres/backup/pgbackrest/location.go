@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/pgregent/pgregent/internal/format/spelling"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -169,7 +169,7 @@ func checkOption(name, value, kind string, minor int) error {
 	o, isKnown := options[name]
 	switch {
 	case !isKnown:
-		if closest := spelling.Suggest(strings.TrimPrefix(name, "repo1-"), slices.Sorted(maps.Keys(options))); closest != "" {
+		if closest := humanize.Suggest(strings.TrimPrefix(name, "repo1-"), slices.Sorted(maps.Keys(options))); closest != "" {
 			return fmt.Errorf("unknown repository option %q: did you mean %s?", name, closest)
 		}
 		return fmt.Errorf("unknown repository option %q", name)

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/pgregent/pgregent/internal/security/binding"
+	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -26,8 +26,8 @@ func duplicateCommand(a *arguments) {
 }
 
 // currentBinding describes the node as the daemon would. All machines are clones that differ only in their network adapter.
-func (n *Node) currentBinding() binding.Binding {
-	return binding.Binding{Member: n.name, DataDir: "/data", Machine: binding.Machine{ID: "clone", HardwareAddresses: []string{n.host}}}
+func (n *Node) currentBinding() pki.Binding {
+	return pki.Binding{Member: n.name, DataDir: "/data", Machine: pki.Machine{ID: "clone", HardwareAddresses: []string{n.host}}}
 }
 
 // checkBinding is the check that the daemon makes before it starts anything. TestCopyOfMember shows it on real servers.

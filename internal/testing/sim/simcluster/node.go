@@ -6,7 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
-	"github.com/pgregent/pgregent/internal/security/binding"
+	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -57,7 +57,7 @@ type Node struct {
 	etcdFrozenUntil    time.Duration // until then, its etcd is frozen
 
 	// credential says where the member may run. It is nil unless the cluster was created with the word pki.
-	credential *binding.Binding
+	credential *pki.Binding
 
 	site string
 	tags cluster.Tags

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/wire/knownstate"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // agentRestartDelay is how long the service manager waits before it starts an agent that has exited.
@@ -82,7 +82,7 @@ func (m *operatorMachine) LastKnownKeys(context.Context) dcs.Snapshot {
 	if n.agent != nil && len(n.agent.node.Report().Snapshot.Items) > 0 {
 		return n.agent.node.Report().Snapshot
 	}
-	return knownstate.ParseSnapshot(n.stateFiles[knownstate.File])
+	return cluster.ParseKnownSnapshot(n.stateFiles[cluster.KnownStateFile])
 }
 
 func (m *operatorMachine) RestartAsOnlyVoter(context.Context) error {

@@ -1,6 +1,4 @@
-// Package knownstate defines the file in which a member keeps its copy of the DCS (rule R16 in docs/internals/protocol.md). The agent
-// maintains it, and the recovery of the embedded DCS reads it.
-package knownstate
+package cluster
 
 import (
 	"maps"
@@ -11,14 +9,15 @@ import (
 	"github.com/pgregent/pgregent/internal/format/versioned"
 )
 
-// File holds a State in the state directory.
-const File = "dcs-state.json"
+// KnownStateFile holds a KnownState in the state directory.
+const KnownStateFile = "dcs-state.json"
 
-// Format is the format of File. Its version must also change with that of the lease record.
-var Format = versioned.Format{Name: File, Version: 1}
+// KnownStateFormat is the format of KnownStateFile. Its version must also change with that of the lease record.
+var KnownStateFormat = versioned.Format{Name: KnownStateFile, Version: 1}
 
-// State is a member's copy of the newest DCS content that it has read. The lease record dates it.
-type State struct {
+// KnownState is a member's copy of the newest DCS content that it has read. The lease record dates it (rule R16 in
+// docs/internals/protocol.md). The agent maintains it, and the recovery of the embedded DCS reads it.
+type KnownState struct {
 	Scope    string            `json:"scope"`
 	SystemID string            `json:"system_id"`
 	Lease    lease.Record      `json:"lease,omitzero"`
@@ -34,15 +33,15 @@ type State struct {
 	MembersComplete bool `json:"members_complete,omitempty"`
 }
 
-// ParseSnapshot returns the keys in the contents of a [File]. It is empty if they are unreadable.
-func ParseSnapshot(contents []byte) dcs.Snapshot {
-	var state State
-	_ = Format.Unmarshal(contents, &state)
+// ParseKnownSnapshot returns the keys in the contents of a [KnownStateFile]. It is empty if they are unreadable.
+func ParseKnownSnapshot(contents []byte) dcs.Snapshot {
+	var state KnownState
+	_ = KnownStateFormat.Unmarshal(contents, &state)
 	return state.Snapshot()
 }
 
 // Snapshot returns the keys, without their versions.
-func (s *State) Snapshot() (snap dcs.Snapshot) {
+func (s *KnownState) Snapshot() (snap dcs.Snapshot) {
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
 		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: []byte(s.Keys[key]), Version: 1})
 	}

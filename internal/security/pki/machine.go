@@ -1,4 +1,4 @@
-package binding
+package pki
 
 import (
 	"crypto/sha256"
@@ -8,12 +8,20 @@ import (
 	"strings"
 )
 
+// Machine holds what identifies a machine across reboots. Either field can be empty, as is usual in a container.
+type Machine struct {
+	// ID is derived from /etc/machine-id, which a clone of the root file system may share.
+	ID string `json:"machine_id,omitempty"`
+	// HardwareAddresses are the permanent addresses of the network adapters, which are not stored on the disk.
+	HardwareAddresses []string `json:"hardware_addresses,omitempty"`
+}
+
 // permanentAddress is NET_ADDR_PERM of Linux: the address was neither generated nor set by software.
 const permanentAddress = "0"
 
-// IdentifyMachine identifies the Linux machine with the given root file system. It omits what it cannot read. The firmware's
+// identifyMachine identifies the Linux machine with the given root file system. It omits what it cannot read. The firmware's
 // UUID is not used, because only root can read it.
-func IdentifyMachine(root fs.FS) (m Machine) {
+func identifyMachine(root fs.FS) (m Machine) {
 	read := func(elements ...string) string {
 		text, _ := fs.ReadFile(root, path.Join(elements...))
 		return strings.TrimSpace(string(text))

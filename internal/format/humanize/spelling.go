@@ -1,5 +1,4 @@
-// Package spelling suggests corrections for misspelled names of settings, tags and commands.
-package spelling
+package humanize
 
 import "strings"
 

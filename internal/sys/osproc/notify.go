@@ -1,5 +1,4 @@
-// Package systemd reports the state of a program to the service manager.
-package systemd
+package osproc
 
 import (
 	"net"
@@ -7,8 +6,8 @@ import (
 	"time"
 )
 
-// Notify sends state to systemd, as sd_notify does. It does nothing if NOTIFY_SOCKET is unset.
-func Notify(state string) {
+// NotifySystemd sends state to systemd, as sd_notify does. It does nothing if NOTIFY_SOCKET is unset.
+func NotifySystemd(state string) {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
 		return
