@@ -113,10 +113,10 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case policy.StartWhilePaused:
 		return true, n.startStoppedServerInPause()
 	case planned.UpdateRollingRestart:
-		return true, n.updateRollingRestart(ctx, a.Record)
+		return true, n.rolling.update(ctx, a.Record)
 	case policy.Refuse:
 		if a.Request == policy.RequestRolling {
-			return true, n.failRollingRestart(ctx, a.Why)
+			return true, n.rolling.fail(ctx, a.Why)
 		}
 		n.requests.refuseRequest(a)
 		if a.Request == policy.RequestRestart && v.Preparation.Request == a.Request {
@@ -125,7 +125,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		return true, nil
 	case policy.Prepare:
-		n.beginPreparation(ctx, a)
+		n.preparer.begin(ctx, a)
 		return false, nil
 	case policy.EndPreparation:
 		n.preparer.discard()
@@ -135,7 +135,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 	case planned.CommitUpgrade:
 		return true, n.commitUpgrade(ctx, a.Record)
 	case planned.StartUpgradeJob:
-		n.upgrade.StartJob(ctx, a.Kind, n.maxFinalCheckpointDuration())
+		n.upgrade.StartJob(ctx, a.Kind, n.preparer.maxFinalCheckpointDuration())
 		return false, nil
 	case planned.CancelUpgradeJob:
 		n.upgrade.CancelJob()
@@ -146,7 +146,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		return true, n.commitRestore(ctx, a.Record)
 	case planned.StartRestoreJob:
 		metadata, _ := n.lease.Metadata()
-		n.restore.StartJob(ctx, a, n.maxFinalCheckpointDuration(), metadata.HighestTimeline)
+		n.restore.StartJob(ctx, a, n.preparer.maxFinalCheckpointDuration(), metadata.HighestTimeline)
 		return false, nil
 	case planned.CancelRestoreJob:
 		n.restore.CancelJob()
@@ -158,7 +158,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		}
 		return false, nil
 	default:
-		n.consumeOrDiscardPreparation(a)
+		n.preparer.consumeOrDiscard(a)
 		return false, n.startTask(ctx, v, a)
 	}
 }
@@ -183,7 +183,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 			return n.measureWALEnd(ctx, a)
 		})
 	case policy.SendWAL:
-		n.beginSendWAL(ctx, v, a)
+		n.walTransfer.beginSend(ctx, v, a)
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:

@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -38,8 +41,17 @@ type comparisonClient interface {
 	Comparison(ctx context.Context, apiURL string) (api.Comparison, error)
 }
 
-// leaderComparisonState describes the latest comparison.
-type leaderComparisonState struct {
+// leaderComparer runs the comparisons, and keeps the latest result.
+type leaderComparer struct {
+	component.Env
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	tasks    *tasks
+	scripts  *scripts
+	client   comparisonClient // nil if the peers' client cannot request comparisons
+
 	running   bool
 	startedAt time.Duration
 	replayed  wal.LSN
@@ -47,19 +59,18 @@ type leaderComparisonState struct {
 	result    api.Comparison
 }
 
-// compareWithLeaderPeriodically keeps a standby's comparison up to date until ctx is done.
-func (n *Node) compareWithLeaderPeriodically(ctx context.Context) {
-	c := &n.comparison
-	for sched.Sleep(ctx, n.host, comparisonInterval/3) {
+// run keeps a standby's comparison up to date until ctx is done.
+func (c *leaderComparer) run(ctx context.Context) {
+	for sched.Sleep(ctx, c.Host, comparisonInterval/3) {
 		interval := idleComparisonInterval
 		isUnsettled := c.result.Error != "" || problemcode.DegradationCause(c.result.Differences) != ""
-		if isUnsettled || c.replayed != n.server.Replayed {
+		if isUnsettled || c.replayed != c.server.Replayed {
 			interval = comparisonInterval
 		}
-		isDue := n.store.Leader.Name != n.cfg.Name && n.host.Now()-c.startedAt >= interval
-		hasNewLeader := n.store.Leader.Name != "" && n.store.Leader.Name != c.leader.Name
-		if n.server.Responding && (isDue || hasNewLeader) {
-			n.refreshLeaderComparison(ctx)
+		isDue := c.store.Leader.Name != c.Self.Name && c.Host.Now()-c.startedAt >= interval
+		hasNewLeader := c.store.Leader.Name != "" && c.store.Leader.Name != c.leader.Name
+		if c.server.Responding && (isDue || hasNewLeader) {
+			c.refresh(ctx)
 		}
 	}
 }
@@ -71,52 +82,50 @@ func (n *Node) Comparison(ctx context.Context) (result api.Comparison) {
 	}
 	n.host.Do(func() {
 		// Other requests share the result, so this one must not cancel it.
-		n.refreshLeaderComparison(context.WithoutCancel(ctx))
-		result = n.comparison.result
+		n.comparer.refresh(context.WithoutCancel(ctx))
+		result = n.comparer.result
 	})
 	return result
 }
 
-// refreshLeaderComparison completes a comparison that begins after the call, or waits until another activity has.
-func (n *Node) refreshLeaderComparison(ctx context.Context) {
-	c := &n.comparison
-	requestedAt := n.host.Now()
+// refresh completes a comparison that begins after the call, or waits until another activity has.
+func (c *leaderComparer) refresh(ctx context.Context) {
+	requestedAt := c.Host.Now()
 	if wait := c.startedAt + minComparisonInterval - requestedAt; wait > 0 {
-		sched.Sleep(ctx, n.host, wait)
+		sched.Sleep(ctx, c.Host, wait)
 	}
-	isIdle := n.host.Await(ctx, 4*profileTimeout, func() bool { return !c.running })
+	isIdle := c.Host.Await(ctx, 4*profileTimeout, func() bool { return !c.running })
 	if !isIdle || c.startedAt > requestedAt {
 		return
 	}
 	c.running = true
-	c.startedAt = n.host.Now()
-	c.replayed = n.server.Replayed
-	c.result = n.compareWithLeader(ctx)
-	n.publishDegradation(ctx, c.result.Differences)
+	c.startedAt = c.Host.Now()
+	c.replayed = c.server.Replayed
+	c.result = c.compareWithLeader(ctx)
+	c.publishDegradation(ctx, c.result.Differences)
 	c.running = false
 }
 
 // compareWithLeader compares the local server's profile with the leader's. If either is unavailable, it falls back on
 // the last known result, so that a failure does not make a degraded member look healthy.
-func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
-	c := &n.comparison
-	profile, err := n.queryLocalProfile(ctx)
+func (c *leaderComparer) compareWithLeader(ctx context.Context) api.Comparison {
+	profile, err := c.queryLocalProfile(ctx)
 	if err != nil {
-		return api.Comparison{Member: n.cfg.Name, Differences: c.result.Differences, Error: err.Error()}
+		return api.Comparison{Member: c.Self.Name, Differences: c.result.Differences, Error: err.Error()}
 	}
-	c.leader.Name = cmp.Or(n.store.Leader.Name, c.leader.Name)
-	self := compare.Member{Name: n.cfg.Name, Profile: profile}
+	c.leader.Name = cmp.Or(c.store.Leader.Name, c.leader.Name)
+	self := compare.Member{Name: c.Self.Name, Profile: profile}
 	result := api.Comparison{Member: self.Name, Profile: profile, Differences: compare.AlterSystemConflicts(self)}
 	if c.leader.Name == self.Name {
 		c.leader = self
 	}
 	// A member with the tag nofailover never replaces the leader, and may be set up for another purpose.
-	if c.leader.Name == self.Name || n.config.Tags().NoFailover() {
+	if c.leader.Name == self.Name || c.config.Tags().NoFailover() {
 		result.Differences = append(result.Differences, compare.FindBrokenCommands(self, self)...)
 		return result
 	}
-	leader, isPresent := n.store.Member(c.leader.Name)
-	switch theirs, err := n.requestComparison(ctx, leader); {
+	leader, isPresent := c.store.Member(c.leader.Name)
+	switch theirs, err := c.requestComparison(ctx, leader); {
 	case isPresent && errors.Is(err, errors.ErrUnsupported):
 		c.leader.Profile = feature.Profile{}
 		result.Error = "the leader provides no profile"
@@ -128,51 +137,50 @@ func (n *Node) compareWithLeader(ctx context.Context) api.Comparison {
 		c.leader.Profile = theirs.Profile
 	}
 	result.Differences = slices.Concat(result.Differences, compare.FindBrokenCommands(self, c.leader),
-		compare.FindStandbyDifferences(self, c.leader, n.config.Settings.Roles))
+		compare.FindStandbyDifferences(self, c.leader, c.config.Settings.Roles))
 	return result
 }
 
-func (n *Node) queryLocalProfile(ctx context.Context) (feature.Profile, error) {
-	if !n.server.Responding || n.tasks.Current != nil { // A new session could delay a shutdown.
+func (c *leaderComparer) queryLocalProfile(ctx context.Context) (feature.Profile, error) {
+	if !c.server.Responding || c.tasks.Current != nil { // A new session could delay a shutdown.
 		return feature.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
 	}
-	ctx, cancel := n.host.WithTimeout(ctx, profileTimeout)
+	ctx, cancel := c.Host.WithTimeout(ctx, profileTimeout)
 	defer cancel()
-	profile, err := n.postgres.Profile(ctx)
+	profile, err := c.postgres.Profile(ctx)
 	if err != nil {
 		return profile, err
 	}
-	scripts, err := n.scripts.findUnexecutable(ctx)
+	scripts, err := c.scripts.findUnexecutable(ctx)
 	profile.BrokenCommands = append(profile.BrokenCommands, scripts...)
 	return profile, err
 }
 
-func (n *Node) requestComparison(ctx context.Context, m cluster.Member) (api.Comparison, error) {
-	client, ok := n.cfg.Peers.(comparisonClient)
-	if !ok || m.Pgregent == "" {
+func (c *leaderComparer) requestComparison(ctx context.Context, m cluster.Member) (api.Comparison, error) {
+	if c.client == nil || m.Pgregent == "" {
 		return api.Comparison{}, errors.ErrUnsupported
 	}
-	ctx, cancel := n.host.WithTimeout(ctx, profileTimeout)
+	ctx, cancel := c.Host.WithTimeout(ctx, profileTimeout)
 	defer cancel()
-	return sched.CallUserCode(ctx, n.host, peerRequestGrace, func() (api.Comparison, error) { return client.Comparison(ctx, m.APIURL) })
+	return sched.CallUserCode(ctx, c.Host, peerRequestGrace, func() (api.Comparison, error) { return c.client.Comparison(ctx, m.APIURL) })
 }
 
 // publishDegradation reports the differences that degrade this member as its problems. It waits briefly until the member
 // key shows a change, so that a switchover that follows sees it.
-func (n *Node) publishDegradation(ctx context.Context, differences []problem.Problem) {
-	before := n.problems.All()
-	n.problems.ReplaceForSource(component.SourceComparison,
+func (c *leaderComparer) publishDegradation(ctx context.Context, differences []problem.Problem) {
+	before := c.Problems.All()
+	c.Problems.ReplaceForSource(component.SourceComparison,
 		slices.DeleteFunc(slices.Clone(differences), func(p problem.Problem) bool { return !problemcode.Degrades(p.Code) }))
-	after := n.problems.All()
+	after := c.Problems.All()
 	if slices.Equal(before, after) {
 		return
 	}
 	// Wait for the loop twice. The first call returns before the cycle that writes the member key, and the second after
 	// it.
-	ctx, cancel := n.host.WithTimeout(ctx, time.Second)
+	ctx, cancel := c.Host.WithTimeout(ctx, time.Second)
 	defer cancel()
 	for range 2 {
-		_ = n.inbox.RunInLoop(ctx, func() error { return nil })
+		_ = c.Inbox.RunInLoop(ctx, func() error { return nil })
 	}
 }
 
@@ -186,7 +194,7 @@ func (n *Node) RefreshComparisons(ctx context.Context, candidate string) {
 			if isCandidate && m.Name != n.store.Leader.Name {
 				pending++
 				n.host.Go(func() {
-					_, _ = n.requestComparison(ctx, m)
+					_, _ = n.comparer.requestComparison(ctx, m)
 					pending--
 				})
 			}

@@ -6,22 +6,25 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
 
-// dataDiskMonitor detects that the disk of the data directory or of the WAL hangs. PostgreSQL then still responds to the
-// status query, which writes nothing. Without a periodic test write, the leader would keep its lease while all commits
-// hang.
-type dataDiskMonitor struct {
-	host     sched.Host
-	write    func() // writes to the disks; see Deps.ProbeDataDisk
-	progress diskwait.WriteTracker
-	probedAt time.Duration
+// diskMonitor reports slow and failed disks. If the disk of the data directory or of the WAL hangs, PostgreSQL still responds
+// to the status query, which writes nothing. Without a periodic test write, the leader would keep its lease while all commits
+// hang. The state directory tracks its own writes.
+type diskMonitor struct {
+	host      sched.Host
+	stateDir  *statedir.Dir
+	statePath string
+	write     func() // writes to the disks; see Deps.ProbeDataDisk
+	progress  diskwait.WriteTracker
+	probedAt  time.Duration
 }
 
 // startProbeIfDue starts a write in the background, if the last one has returned and is at least interval old.
-func (d *dataDiskMonitor) startProbeIfDue(interval time.Duration) {
+func (d *diskMonitor) startProbeIfDue(interval time.Duration) {
 	began := d.host.Now()
 	isDue := d.progress.Idle() && began-d.probedAt >= interval
 	if d.write == nil || !isDue {
@@ -35,18 +38,18 @@ func (d *dataDiskMonitor) startProbeIfDue(interval time.Duration) {
 	})
 }
 
-func (d *dataDiskMonitor) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
+func (d *diskMonitor) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
 
-// diskProblems reports the disks of the state directory, the data directory and the WAL that are slow or have failed.
-func (n *Node) diskProblems() []problem.Problem {
-	return append(n.stateDir.Problems(n.cfg.StateDir),
-		n.dataDisk.progress.Problems(n.host.Now(), "data", "the data directory or its pg_wal")...)
+// problems reports the disks of the state directory, the data directory and the WAL that are slow or have failed.
+func (d *diskMonitor) problems() []problem.Problem {
+	return append(d.stateDir.Problems(d.statePath),
+		d.progress.Problems(d.host.Now(), "data", "the data directory or its pg_wal")...)
 }
 
-// diskFailed reports whether the disk of the state directory, the data directory or the WAL has stopped completing
+// hasFailed reports whether the disk of the state directory, the data directory or the WAL has stopped completing
 // writes.
-func (n *Node) diskFailed() bool {
-	return n.stateDir.Failed() || n.dataDisk.stalledFor() >= diskwait.Timeout
+func (d *diskMonitor) hasFailed() bool {
+	return d.stateDir.Failed() || d.stalledFor() >= diskwait.Timeout
 }
 
 // probeDataDisk writes to the file systems of the data directory and the WAL. It skips that of the state directory,

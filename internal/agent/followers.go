@@ -16,29 +16,31 @@ type replicationProbeClient interface {
 
 // ProbeReplication is like Probe, but tests only the replication connections to other members. Calls may overlap.
 func (n *Node) ProbeReplication(ctx context.Context) api.Probes {
-	r := n.Report()
+	return n.prober.probeReplication(ctx)
+}
+
+func (p *prober) probeReplication(ctx context.Context) api.Probes {
+	r := p.report.Load()
 	options := feature.ProbeOptions{Peers: replicationSources(r, otherMembers(r))}
-	return api.Probes{Member: r.Name, Results: n.probePostgres(ctx, r, options)}
+	return api.Probes{Member: r.Name, Results: p.probePostgres(ctx, r, options)}
 }
 
 // checkMembersCanStreamFrom refuses a switchover to a candidate that other members could not follow; see
 // api.CheckMembersCanFollow.
-func (n *Node) checkMembersCanStreamFrom(ctx context.Context, candidate string) error {
-	client, hasClient := n.cfg.Peers.(replicationProbeClient)
-	canProbe := hasClient && feature.Of(n.deps.Postgres.Capabilities()).Probe != nil
-	if !canProbe || n.store.Failover.AllowDegraded {
+func (p *prober) checkMembersCanStreamFrom(ctx context.Context, state cluster.Cluster, candidate string) error {
+	canProbe := p.client != nil && feature.Of(p.capabilities).Probe != nil
+	if !canProbe || state.Failover.AllowDegraded {
 		return nil
 	}
-	state := n.store.Cluster
 	probe := func(ctx context.Context, m cluster.Member) (api.Probes, error) {
-		return sched.Do(n.host, func() (api.Probes, error) {
-			return sched.CallUserCode(ctx, n.host, peerRequestGrace, func() (api.Probes, error) {
-				if m.Name == n.cfg.Name { // A member behind a proxy may be unable to reach its own API.
-					return n.ProbeReplication(ctx), nil
+		return sched.Do(p.Host, func() (api.Probes, error) {
+			return sched.CallUserCode(ctx, p.Host, peerRequestGrace, func() (api.Probes, error) {
+				if m.Name == p.Self.Name { // A member behind a proxy may be unable to reach its own API.
+					return p.probeReplication(ctx), nil
 				}
-				return client.ReplicationProbes(ctx, m.APIURL)
+				return p.client.ReplicationProbes(ctx, m.APIURL)
 			})
 		})
 	}
-	return sched.CallErr(n.host, func() error { return api.CheckMembersCanFollow(ctx, state, candidate, probe) })
+	return sched.CallErr(p.Host, func() error { return api.CheckMembersCanFollow(ctx, state, candidate, probe) })
 }

@@ -53,7 +53,7 @@ type Node struct {
 	serviceProblems map[string][]problem.Problem // by service; see ReportProblems
 	logLimiter      component.LogLimiter
 	stateDir        *statedir.Dir
-	dataDisk        dataDiskMonitor
+	disks           diskMonitor
 	tracer          *journal.OperationTracer
 	writeTracker    *journal.WriteTracker
 
@@ -74,7 +74,8 @@ type Node struct {
 	peers         *peers.Poller
 	reachability  *peers.ReachabilityMonitor
 	preferredSite preferredSiteTimer
-	comparison    leaderComparisonState
+	comparer      *leaderComparer
+	walTransfer   *walTransfer
 	revocation    *peers.LeaseRevoker
 	lineage       *lineage.Tracker
 	rollback      *lineage.RollbackDetector
@@ -97,17 +98,18 @@ type Node struct {
 	preparer      *preparer
 	upgrade       *upgrade.Member
 	restore       *restore.Member
+	rolling       *rollingRestarter
+	standbySignal *standbySignalKeeper
 	requests      *requests
 	scripts       *scripts
 	monitor       *verdictMonitor
+	prober        *prober
 	probeMonitor  *probeMonitor
 	sessions      *sessionMonitor
 	overviewCache *overviewCache
 
 	bootstrap    bootstrap
 	dataReplaced bool // an operator has restored or upgraded the local data; see detectRestoredOrUpgradedData
-
-	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
 
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested
@@ -137,7 +139,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		problems:     env.Problems,
 		counters:     env.Counters,
 		stateDir:     stateDir,
-		dataDisk:     dataDiskMonitor{host: env.Host, write: deps.ProbeDataDisk},
+		disks:        diskMonitor{host: env.Host, stateDir: stateDir, statePath: c.StateDir, write: deps.ProbeDataDisk},
 		tracer:       journal.NewOperationTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 
@@ -175,13 +177,26 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.pageLoader = prewarm.NewLoader(env, n.store, n.config, n.postgres, n.server)
 
 	n.tasks = newTasks(env, n.stateDir, n.config, n.server, n.guard, n.tracer)
-	n.preparer = newPreparer(env)
+	n.walTransfer = &walTransfer{Env: env, store: n.store, postgres: n.postgres, server: n.server, lease: n.lease, tasks: n.tasks,
+		peers: n.peers, revocation: n.revocation, client: deps.Peers, taskName: n.currentTaskName}
+	n.prober = &prober{Env: env, guard: n.guard, stateDir: stateDir, peers: n.peers, report: n.report,
+		callbacks: n.publisher.callbacks, dcsPeers: c.ProbeDCSPeers, capabilities: deps.Postgres.Capabilities()}
+	n.prober.client, _ = c.Peers.(replicationProbeClient)
+	n.preparer = &preparer{Env: env, store: n.store, config: n.config, server: n.server, tracer: n.tracer, prober: n.prober,
+		pageSender: n.pageSender, isUrgent: func() bool { return n.stopping || n.detaching || n.preferOtherLeaderReason() != "" }}
+	n.rolling = &rollingRestarter{Env: env, store: n.store, server: n.server, lease: n.lease}
+	n.standbySignal = &standbySignalKeeper{Env: env, store: n.store, config: n.config, postgres: n.postgres, server: n.server,
+		guard: n.guard, lease: n.lease, lineage: n.lineage, removesOnExit: c.RemoveStandbySignalOnExit}
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.restore = restore.New(env, n.store, n.server, c.Restorer)
 	n.requests = newRequests(env, n.config, n.server)
 	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
-	n.sessions = &sessionMonitor{host: env.Host}
+	n.sessions = &sessionMonitor{Env: env, store: n.store, postgres: n.postgres, guard: n.guard, tasks: n.tasks,
+		isBootstrapping: n.isBootstrapping}
+	n.comparer = &leaderComparer{Env: env, store: n.store, config: n.config, postgres: n.postgres, server: n.server, tasks: n.tasks,
+		scripts: n.scripts}
+	n.comparer.client, _ = c.Peers.(comparisonClient)
 	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)
 
@@ -248,10 +263,10 @@ func (n *Node) serve(ctx context.Context) error {
 	n.host.Go(func() { n.server.Run(runCtx) })
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
 	if feature.Of(n.deps.Postgres.Capabilities()).Profile != nil {
-		n.host.Go(func() { n.compareWithLeaderPeriodically(runCtx) })
+		n.host.Go(func() { n.comparer.run(runCtx) })
 	}
 	if feature.Of(n.deps.Postgres.Capabilities()).ProbeSessions != nil {
-		n.host.Go(func() { n.probeSessionsPeriodically(runCtx) })
+		n.host.Go(func() { n.sessions.run(runCtx) })
 	}
 	watched := n.deps.Watch(runCtx, n.store.NotifyKeyChanged)
 	err = n.loop(runCtx)
@@ -318,7 +333,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			}
 			if !n.config.Pause {
 				n.guard.RequestExit(runCtx)
-				n.removeStandbySignalOnExit(runCtx)
+				n.standbySignal.removeOnExit(runCtx)
 			}
 			return n.storeClosedError()
 		}
@@ -407,9 +422,9 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 		n.publishMemberState(ctx)
 	}
 	n.stateDir.StartProbeIfDue(n.config.LoopWait * 9 / 10)
-	n.dataDisk.startProbeIfDue(n.config.LoopWait * 9 / 10)
+	n.disks.startProbeIfDue(n.config.LoopWait * 9 / 10)
 	n.publishReport(v, d)
-	n.probeMonitor.retryFailedIfDue(ctx, n.runProbes)
+	n.probeMonitor.retryFailedIfDue(ctx, n.prober.runProbes)
 	n.monitor.evaluateIfDue(ctx)
 	n.report.recordDecision(recording.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again

@@ -51,7 +51,7 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	}
 	// The temporary servers of pg_upgrade do not respond at the usual address. They must not be adopted, because the
 	// guard would write standby.signal for them.
-	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.isLastPrimaryOfPausedCluster()
+	mayBePgUpgrade := n.upgrade.OwnsDataDirectory() || !n.server.Responding && n.server.LockedOut == "" && n.standbySignal.isLastPrimaryOfPausedCluster()
 	// A bootstrap from a backup runs temporary servers, which leave recovery before they are shut down. The guard must
 	// not adopt them as primaries.
 	bootstrapping := n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskInitdb && !n.store.Initialize.Valid()
@@ -64,9 +64,9 @@ func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	n.server.TrackUpstreamLoss()
 	n.tasks.reportPostgresDown()
 	n.tasks.reportDataProblems()
-	n.problems.ReplaceForSource(component.SourceDiskProbes, n.diskProblems())
-	n.sessions.forgetUnless(n.runningPostmaster())
-	n.sessions.reportProblem(n.problems)
+	n.problems.ReplaceForSource(component.SourceDiskProbes, n.disks.problems())
+	n.sessions.forgetUnless(n.sessions.runningPostmaster())
+	n.sessions.reportProblem()
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotionProgress()
 	// PostgreSQL is running again after an operator's request.

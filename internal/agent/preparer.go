@@ -3,26 +3,30 @@ package agent
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/prewarm"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 )
 
 // preparer runs the preparation of a switchover or restart in the background, one at a time, and keeps its result until
 // the policy has acted on it. Its methods run in the loop.
 type preparer struct {
-	host  sched.Host
-	log   *slog.Logger
-	inbox *component.Inbox
+	component.Env
+	store      *dcsstate.Store
+	config     *settings.Config
+	server     *pgserver.Server
+	tracer     *journal.OperationTracer
+	prober     *prober
+	pageSender *prewarm.Sender
+	isUrgent   func() bool // a handover must not wait for prewarming
 
 	current *preparation // nil if there is none
-}
-
-func newPreparer(env component.Env) *preparer {
-	return &preparer{host: env.Host, log: env.Log, inbox: env.Inbox}
 }
 
 // preparation is one run of a policy.Prepare action.
@@ -41,10 +45,10 @@ func (p *preparation) setStep(step string) { p.step = step }
 // start runs f for at most policy.PreparationTimeout. It replaces an earlier preparation.
 func (r *preparer) start(ctx context.Context, a policy.Prepare, f func(context.Context, *preparation) error) {
 	r.discard()
-	call, cancel := r.host.WithTimeout(ctx, policy.PreparationTimeout)
-	p := &preparation{Prepare: a, cancel: cancel, startedAt: r.host.Now(), step: "starting"}
+	call, cancel := r.Host.WithTimeout(ctx, policy.PreparationTimeout)
+	p := &preparation{Prepare: a, cancel: cancel, startedAt: r.Host.Now(), step: "starting"}
 	r.current = p
-	r.host.Go(func() {
+	r.Host.Go(func() {
 		defer cancel()
 		failure := ""
 		switch err := f(call, p); {
@@ -55,7 +59,7 @@ func (r *preparer) start(ctx context.Context, a policy.Prepare, f func(context.C
 		case err != nil:
 			failure = err.Error()
 		}
-		r.inbox.Post(func() {
+		r.Inbox.Post(func() {
 			if r.current == p && !p.done {
 				r.finish(failure)
 			}
@@ -66,13 +70,13 @@ func (r *preparer) start(ctx context.Context, a policy.Prepare, f func(context.C
 func (r *preparer) finish(failure string) {
 	p := r.current
 	p.cancel()
-	p.done, p.endedAt, p.failure = true, r.host.Now(), failure
+	p.done, p.endedAt, p.failure = true, r.Host.Now(), failure
 	args := []any{"request", string(p.Request), "duration", (p.endedAt - p.startedAt).Round(time.Millisecond)}
 	if failure != "" {
-		r.log.Warn("preparation failed", append(args, "error", failure)...)
+		r.Log.Warn("preparation failed", append(args, "error", failure)...)
 		return
 	}
-	r.log.Info("preparation completed", args...)
+	r.Log.Info("preparation completed", args...)
 }
 
 // abort makes the preparation fail, so that the policy refuses its request with the given reason.
@@ -105,7 +109,7 @@ func (r *preparer) view() policy.Preparation {
 	if p == nil {
 		return policy.Preparation{}
 	}
-	now := r.host.Now()
+	now := r.Host.Now()
 	v := policy.Preparation{Request: p.Request, Member: p.Member, For: now - p.startedAt, Step: p.step, Done: p.done,
 		Failed: p.failure}
 	if p.done {

@@ -24,14 +24,13 @@ func (n *Node) Prewarm(ctx context.Context, q api.PrewarmRequest) (postgres.Warm
 
 // prewarmCandidate has the candidate of a requested switchover load the primary's hot pages. Urgent handovers skip
 // that: a manual failover, whose request names no leader, and the handover of a stopping agent or an unhealthy primary.
-func (n *Node) prewarmCandidate(ctx context.Context, p *preparation, candidate cluster.Member) {
+func (r *preparer) prewarmCandidate(ctx context.Context, p *preparation, candidate cluster.Member) {
 	// The preparation fails at its own timeout, so prewarming must leave its second half for the checkpoints.
-	timeout := min(n.config.PrewarmTimeout, p.startedAt+policy.PreparationTimeout/2-n.host.Now())
-	n.pageSender.WarmCandidate(ctx, candidate, timeout, func() bool {
-		request := n.store.Failover
-		isSwitchover := request.Leader == n.cfg.Name && (request.Candidate == "" || request.Candidate == candidate.Name)
-		urgent := n.stopping || n.detaching || n.preferOtherLeaderReason() != ""
-		return isSwitchover && !urgent
+	timeout := min(r.config.PrewarmTimeout, p.startedAt+policy.PreparationTimeout/2-r.Host.Now())
+	r.pageSender.WarmCandidate(ctx, candidate, timeout, func() bool {
+		request := r.store.Failover
+		isSwitchover := request.Leader == r.Self.Name && (request.Candidate == "" || request.Candidate == candidate.Name)
+		return isSwitchover && !r.isUrgent()
 	})
 }
 

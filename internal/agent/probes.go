@@ -6,24 +6,42 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
+// prober runs the probes of `pgregent check`, outside the HA loop.
+type prober struct {
+	component.Env
+	guard        *fencing.Guard
+	stateDir     *statedir.Dir
+	peers        *peers.Poller
+	report       *report
+	callbacks    *callbackrunner.Runner
+	dcsPeers     func(context.Context) map[string]error // Config.ProbeDCSPeers
+	client       replicationProbeClient                 // nil if the peers' client cannot request probes
+	capabilities postgres.Capabilities
+}
+
 // Probe tests what this member must be able to do, and returns by the deadline of ctx. It runs outside the HA loop, and no
 // decision depends on its results. Calls must not overlap.
 func (n *Node) Probe(ctx context.Context) api.Probes {
 	probes := api.Probes{Member: n.cfg.Name}
-	n.host.Do(func() { probes.Results = n.probeMonitor.runOnRequest(ctx, n.runProbes) })
+	n.host.Do(func() { probes.Results = n.probeMonitor.runOnRequest(ctx, n.prober.runProbes) })
 	return probes
 }
 
 // runProbes is the node's probeFunc.
-func (n *Node) runProbes(ctx context.Context, repeated bool) []feature.ProbeResult {
-	r := n.Report()
+func (p *prober) runProbes(ctx context.Context, repeated bool) []feature.ProbeResult {
+	r := p.report.Load()
 	var others []cluster.Member
 	if !repeated {
 		others = otherMembers(r)
@@ -35,14 +53,14 @@ func (n *Node) runProbes(ctx context.Context, repeated bool) []feature.ProbeResu
 	var state feature.ProbeResult
 	var guard, links, dcsLinks, routes []feature.ProbeResult
 	var wg sync.WaitGroup
-	wg.Go(func() { state = n.probeStateDir(ctx) })
-	wg.Go(func() { links = n.probeAPIs(ctx, others) })
+	wg.Go(func() { state = p.probeStateDir(ctx) })
+	wg.Go(func() { links = p.probeAPIs(ctx, others) })
 	if !repeated {
-		wg.Go(func() { guard = n.probeGuard(ctx) })
-		wg.Go(func() { dcsLinks = n.probeDCSPeers(ctx) })
+		wg.Go(func() { guard = p.probeGuard(ctx) })
+		wg.Go(func() { dcsLinks = p.probeDCSPeers(ctx) })
 	}
-	wg.Go(func() { routes = n.probeCallbackRoutes(ctx) })
-	results := n.probePostgres(ctx, r, options)
+	wg.Go(func() { routes = p.probeCallbackRoutes(ctx) })
+	results := p.probePostgres(ctx, r, options)
 	wg.Wait()
 	return slices.Concat(append(results, state), guard, links, dcsLinks, routes)
 }
@@ -55,8 +73,8 @@ func untestedProbeResults(outcome feature.ProbeOutcome, why, remedy string) []fe
 	return []feature.ProbeResult{{Kind: feature.ProbeLogin, Outcome: outcome, Error: why, Remedy: remedy}}
 }
 
-func (n *Node) probePostgres(ctx context.Context, r *api.Report, options feature.ProbeOptions) []feature.ProbeResult {
-	prober := feature.Of(n.deps.Postgres.Capabilities()).Probe
+func (p *prober) probePostgres(ctx context.Context, r *api.Report, options feature.ProbeOptions) []feature.ProbeResult {
+	prober := feature.Of(p.capabilities).Probe
 	isRunning := r.Server.Responding || r.Writable
 	switch {
 	case prober == nil:
@@ -78,51 +96,56 @@ func replicationSources(r *api.Report, others []cluster.Member) (sources []postg
 
 // probeStateDir replaces a file in the same way as the state is saved. The periodic probe only overwrites one, which works
 // even in a directory that is not writable.
-func (n *Node) probeStateDir(ctx context.Context) feature.ProbeResult {
+func (p *prober) probeStateDir(ctx context.Context) feature.ProbeResult {
 	var err error
-	n.host.Do(func() { err = n.stateDir.Save(ctx, "state-probe", []byte("\n")) })
+	p.Host.Do(func() { err = p.stateDir.Save(ctx, "state-probe", []byte("\n")) })
 	return probeResultFromError(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
 }
 
 // probeGuard requests the guard's state. The loop of an idle standby does so only once in loop_wait.
-func (n *Node) probeGuard(ctx context.Context) (results []feature.ProbeResult) {
-	n.host.Do(func() {
-		if n.guard.PID == 0 { // The agent has not connected to one yet.
+func (p *prober) probeGuard(ctx context.Context) (results []feature.ProbeResult) {
+	p.Host.Do(func() {
+		if p.guard.PID == 0 { // The agent has not connected to one yet.
 			return
 		}
-		_, err := n.guard.Client.State(ctx)
-		results = append(results, probeResultFromError(api.ProbeGuard, "", err, n.guard.UnresponsiveRemedy()))
+		_, err := p.guard.Client.State(ctx)
+		results = append(results, probeResultFromError(api.ProbeGuard, "", err, p.guard.UnresponsiveRemedy()))
 	})
 	return results
 }
 
 // probeAPIs polls the members as an election would. It repeats a failed poll once, because the timeout is short.
-func (n *Node) probeAPIs(ctx context.Context, members []cluster.Member) (results []feature.ProbeResult) {
+func (p *prober) probeAPIs(ctx context.Context, members []cluster.Member) (results []feature.ProbeResult) {
 	const remedy = "repair the network between them; check firewalls, certificates and restapi.connect_address"
 	var failed []cluster.Member
-	for i, poll := range n.PollMembers(ctx, members) {
+	for i, poll := range p.poll(ctx, members) {
 		if poll.Err != nil {
 			failed = append(failed, members[i])
 		} else {
 			results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, nil, ""))
 		}
 	}
-	for _, poll := range n.PollMembers(ctx, failed) {
+	for _, poll := range p.poll(ctx, failed) {
 		results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, poll.Err, remedy))
 	}
 	return results
 }
 
-func (n *Node) probeDCSPeers(ctx context.Context) (results []feature.ProbeResult) {
+func (p *prober) poll(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
+	p.Host.Do(func() { got = p.peers.Poll(ctx, members) })
+	return got
+}
+
+func (p *prober) probeDCSPeers(ctx context.Context) (results []feature.ProbeResult) {
 	const remedy = "repair the network between them; allow the DCS's peer port in every firewall"
-	if n.cfg.ProbeDCSPeers == nil {
+	if p.dcsPeers == nil {
 		return nil
 	}
 	var outcomes map[string]error
 	var err error
-	n.host.Do(func() {
-		outcomes, err = sched.CallUserCode(ctx, n.host, sched.UserCodeGrace,
-			func() (map[string]error, error) { return n.cfg.ProbeDCSPeers(ctx), nil })
+	p.Host.Do(func() {
+		outcomes, err = sched.CallUserCode(ctx, p.Host, sched.UserCodeGrace,
+			func() (map[string]error, error) { return p.dcsPeers(ctx), nil })
 	})
 	if err != nil {
 		return []feature.ProbeResult{{Kind: api.ProbeDCSPeer, Outcome: feature.ProbeUnknown, Error: err.Error(),

@@ -186,7 +186,7 @@ func (n *Node) publishMemberState(ctx context.Context) {
 		n.writeSyncKey(ctx, *op)
 	}
 	n.publishNewSlots(ctx)
-	n.reconcileStandbySignal(ctx)
+	n.standbySignal.reconcile(ctx)
 	n.walAvailability.Reconcile(ctx, n.peers.RemoteCluster.End)
 	n.archive.Reconcile(ctx)
 	n.slots.Reconcile(ctx)
@@ -314,7 +314,7 @@ func (n *Node) localMember() cluster.Member {
 		Degraded:             problemcode.DegradationCause(n.problems.All()),
 		DiskFull:             n.server.DiskProblem != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
-		DiskFailed:           n.diskFailed(),
+		DiskFailed:           n.disks.hasFailed(),
 		Stopping:             n.stopping && !isLeader && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
@@ -333,7 +333,7 @@ func (n *Node) localMember() cluster.Member {
 		m.Remote = n.peers.RemoteCluster
 	}
 	// Upgrade tools stop the agent once the member key shows the pause, so standby.signal must be gone by then.
-	m.Pause = m.Pause && !n.mustRemoveStandbySignal()
+	m.Pause = m.Pause && !n.standbySignal.mustRemove()
 	if m.APIURL == "" {
 		m.LastPromotion, m.SeenDiscarded = n.slots.LineageForMemberKey(n.lineage.LocalBranch())
 	}
@@ -347,7 +347,7 @@ func (n *Node) localMember() cluster.Member {
 		return m
 	}
 	m.Location, m.Timeline = s.Position().LSN, s.Timeline
-	m.PostmasterStart = n.publishedPostmasterStart()
+	m.PostmasterStart = n.rolling.publishedPostmasterStart()
 	if change := (cluster.VersionChange{Running: s.Version, Installed: s.InstalledVersion}); change.Pending() {
 		m.NewBinaries = change
 	}

@@ -2,9 +2,13 @@ package agent
 
 import (
 	"context"
+	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -31,50 +35,60 @@ func (w nonWakingCluster) Commit(ctx context.Context, txn dcs.Txn) (err error) {
 	return err
 }
 
-// updateRollingRestart carries out planned.UpdateRollingRestart.
-func (n *Node) updateRollingRestart(ctx context.Context, r cluster.RollingRestart) error {
+// rollingRestarter is this member's part in a rolling restart.
+type rollingRestarter struct {
+	component.Env
+	store  *dcsstate.Store
+	server *pgserver.Server
+	lease  *leaseholder.Holder
+
+	fellBackAt time.Duration // when a start last fell back to the last working settings; 0 if none has
+}
+
+// update carries out planned.UpdateRollingRestart.
+func (m *rollingRestarter) update(ctx context.Context, r cluster.RollingRestart) error {
 	txn := ops.RollingRestartTxn(r)
 	if r.Step.Method == cluster.RestartBySwitchover {
-		txn = ops.WithFailoverKey(txn, n.store.Cluster, cluster.Failover{Leader: r.Step.Member})
+		txn = ops.WithFailoverKey(txn, m.store.Cluster, cluster.Failover{Leader: r.Step.Member})
 	} else {
-		txn = ops.WithStepSwitchoverWithdrawn(txn, n.store.Cluster)
+		txn = ops.WithStepSwitchoverWithdrawn(txn, m.store.Cluster)
 	}
-	if err := n.lease.Commit(ctx, txn); err != nil {
+	if err := m.lease.Commit(ctx, txn); err != nil {
 		return err
 	}
 	if r.State == cluster.OperationFailed {
-		n.log.Warn("rolling restart failed", "cause", r.Failure(), "restarted", r.Restarted)
+		m.Log.Warn("rolling restart failed", "cause", r.Failure(), "restarted", r.Restarted)
 		return nil
 	}
-	n.log.Info("updated rolling restart in DCS", component.OmitEmptyAttrs("state", r.State, "step", r.Step.Member,
+	m.Log.Info("updated rolling restart in DCS", component.OmitEmptyAttrs("state", r.State, "step", r.Step.Member,
 		"method", r.Step.Method, "restarted", len(r.Restarted))...)
 	return nil
 }
 
-// failRollingRestart stops the rolling restart because this member cannot carry out its step.
-func (n *Node) failRollingRestart(ctx context.Context, why string) error {
-	return n.updateRollingRestart(ctx, n.store.RollingRestart.Failed(n.cfg.Name+": "+why))
+// fail stops the rolling restart because this member cannot carry out its step.
+func (m *rollingRestarter) fail(ctx context.Context, why string) error {
+	return m.update(ctx, m.store.RollingRestart.Failed(m.Self.Name+": "+why))
 }
 
-// rollingRestartView returns the policy's view of an active rolling restart.
-func (n *Node) rollingRestartView() planned.RollingRestart {
-	r := n.store.RollingRestart
+// view returns the policy's view of an active rolling restart.
+func (m *rollingRestarter) view() planned.RollingRestart {
+	r := m.store.RollingRestart
 	if !r.Active() {
 		return planned.RollingRestart{}
 	}
-	v := planned.RollingRestart{VersionAge: n.host.Now() - n.store.RollingRestartSeenAt, PostmasterStart: n.publishedPostmasterStart()}
-	v.FellBack = n.fellBackAt > n.store.RollingRestartSeenAt
+	v := planned.RollingRestart{VersionAge: m.Host.Now() - m.store.RollingRestartSeenAt, PostmasterStart: m.publishedPostmasterStart()}
+	v.FellBack = m.fellBackAt > m.store.RollingRestartSeenAt
 	if !r.ScheduledAt.IsZero() {
-		v.ScheduledIn = r.ScheduledAt.Sub(n.host.Date())
+		v.ScheduledIn = r.ScheduledAt.Sub(m.Host.Date())
 	}
 	return v
 }
 
 // publishedPostmasterStart returns the postmaster's start time for the member key, in Unix microseconds. It is 0 unless
 // a rolling restart is in progress and PostgreSQL responds.
-func (n *Node) publishedPostmasterStart() int64 {
-	if !n.store.RollingRestart.InProgress() || !n.server.Responding {
+func (m *rollingRestarter) publishedPostmasterStart() int64 {
+	if !m.store.RollingRestart.InProgress() || !m.server.Responding {
 		return 0
 	}
-	return n.server.PostmasterStart.UnixMicro()
+	return m.server.PostmasterStart.UnixMicro()
 }

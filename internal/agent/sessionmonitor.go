@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/pg/feature"
@@ -24,7 +27,12 @@ const (
 
 // sessionMonitor tracks whether the local server can start sessions; see feature.SessionProber.
 type sessionMonitor struct {
-	host sched.Host
+	component.Env
+	store           *dcsstate.Store
+	postgres        *pgserver.Controller
+	guard           *fencing.Guard
+	tasks           *tasks
+	isBootstrapping func() bool
 
 	postmaster  int // the server to which the results belong
 	last        feature.SessionResult
@@ -36,36 +44,35 @@ type sessionMonitor struct {
 	isStillUnproven bool          // the probe has not passed since the last restart
 }
 
-// probeSessionsPeriodically probes the server until ctx is done.
-func (n *Node) probeSessionsPeriodically(ctx context.Context) {
-	m := n.sessions
-	for sched.Sleep(ctx, n.host, m.interval()) {
-		if !n.mayProbeSession() {
+// run probes the server until ctx is done.
+func (m *sessionMonitor) run(ctx context.Context) {
+	for sched.Sleep(ctx, m.Host, m.interval()) {
+		if !m.mayProbeSession() {
 			continue
 		}
-		postmaster := n.runningPostmaster()
-		result, err := n.postgres.ProbeSession(ctx)
-		if err != nil || !n.mayProbeSession() { // A task that has begun meanwhile may have caused a failure.
+		postmaster := m.runningPostmaster()
+		result, err := m.postgres.ProbeSession(ctx)
+		if err != nil || !m.mayProbeSession() { // A task that has begun meanwhile may have caused a failure.
 			continue
 		}
 		if m.record(postmaster, result) {
-			n.inbox.WakeLoop()
+			m.Inbox.WakeLoop()
 		}
 	}
 }
 
 // runningPostmaster returns the PID of the postmaster under the guard, or 0.
-func (n *Node) runningPostmaster() int {
-	if !n.guard.Postmaster.Running {
+func (m *sessionMonitor) runningPostmaster() int {
+	if !m.guard.Postmaster.Running {
 		return 0
 	}
-	return n.guard.Postmaster.PID
+	return m.guard.Postmaster.PID
 }
 
 // mayProbeSession reports whether the server is in service. A new session could delay a shutdown, and pg_upgrade must find none.
-func (n *Node) mayProbeSession() bool {
-	isInCutover := n.store.InUpgradeCutover() || n.store.InRestoreCutover()
-	return n.guard.Postmaster.Running && n.tasks.Current == nil && !isInCutover && !n.isBootstrapping()
+func (m *sessionMonitor) mayProbeSession() bool {
+	isInCutover := m.store.InUpgradeCutover() || m.store.InRestoreCutover()
+	return m.guard.Postmaster.Running && m.tasks.Current == nil && !isInCutover && !m.isBootstrapping()
 }
 
 func (m *sessionMonitor) interval() time.Duration {
@@ -80,7 +87,7 @@ func (m *sessionMonitor) record(postmaster int, result feature.SessionResult) (i
 	m.forgetUnless(postmaster)
 	isChanged := result.Outcome != m.last.Outcome
 	if isChanged {
-		m.since = m.host.Now()
+		m.since = m.Host.Now()
 	}
 	isNewlyConfirmed := !m.isConfirmed && result.Cause != ""
 	m.last = result
@@ -108,7 +115,7 @@ func (m *sessionMonitor) isFaulty() bool {
 // recordRestart is called when PostgreSQL is restarted, whoever has requested that.
 func (m *sessionMonitor) recordRestart() {
 	if m.isFaulty() {
-		m.nextRestartAt = m.host.Now() + sessionRepairInterval
+		m.nextRestartAt = m.Host.Now() + sessionRepairInterval
 		m.isStillUnproven = true
 	}
 }
@@ -125,17 +132,17 @@ func (m *sessionMonitor) view() policy.Sessions {
 	v := policy.Sessions{Probed: m.last.Outcome != feature.SessionUntested}
 	if m.isFaulty() {
 		v.Fault = policy.Cause(m.last.Cause)
-		v.FailingFor = m.host.Now() - m.since
+		v.FailingFor = m.Host.Now() - m.since
 		v.AgentOnly = m.last.Outcome == feature.SessionRejected
-		v.MayRestart = m.last.RestartCures && !m.isStillUnproven && m.host.Now() >= m.nextRestartAt
+		v.MayRestart = m.last.RestartCures && !m.isStillUnproven && m.Host.Now() >= m.nextRestartAt
 	}
 	return v
 }
 
 // reportProblem raises or clears the problem. A server that rejects the agent's only session, or its password, has been
 // reported by the controller.
-func (m *sessionMonitor) reportProblem(problems *component.Problems) {
-	isReported := problems.Has(problemcode.LoginFailed) || problems.Has(problemcode.PasswordRejected)
+func (m *sessionMonitor) reportProblem() {
+	isReported := m.Problems.Has(problemcode.LoginFailed) || m.Problems.Has(problemcode.PasswordRejected)
 	p := problem.Problem{Remedy: m.last.Remedy}
 	switch {
 	case !m.isConfirmed:
@@ -150,9 +157,9 @@ func (m *sessionMonitor) reportProblem(problems *component.Problems) {
 		p.Code = problemcode.NewSessionsRejected
 		p.Cause = "the agent cannot open a new session: " + m.last.Cause
 	}
-	problems.ReplaceForSource(component.SourceSessions, []problem.Problem{p})
+	m.Problems.ReplaceForSource(component.SourceSessions, []problem.Problem{p})
 }
 
 func (m *sessionMonitor) fillReport(r *api.Report) {
-	r.SessionsWork = m.last.Outcome == feature.SessionPassed && m.host.Now() >= m.nextTakeoverAt
+	r.SessionsWork = m.last.Outcome == feature.SessionPassed && m.Host.Now() >= m.nextTakeoverAt
 }

@@ -100,7 +100,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 		return err
 	}
 	n.log.Warn("PostgreSQL failed to start; retrying with the last working settings", "error", err)
-	n.fellBackAt = n.host.Now()
+	n.rolling.fellBackAt = n.host.Now()
 	return n.launchPostmaster(ctx, role, epoch)
 }
 

@@ -33,7 +33,7 @@ func (n *Node) buildPolicyView() policy.View {
 			StepDown:              policy.Cause(n.preferOtherLeaderReason()),
 			Unfenced:              policy.Cause(n.guard.UnfencedReason()),
 			FenceHeadStart:        lease.FenceHeadStart(n.lease.TTL()),
-			DiskFailed:            n.diskFailed(),
+			DiskFailed:            n.disks.hasFailed(),
 		},
 		Store: policy.DCSState{Known: n.store.HasRead, Failed: n.store.ReadErr != nil,
 			Refused: n.store.ReadErr != nil && n.store.ReadRefused, SinceRead: now - n.store.ReadSentAt},
@@ -49,7 +49,7 @@ func (n *Node) buildPolicyView() policy.View {
 		Preparation: n.preparer.view(),
 	}
 	n.requests.addToView(&v)
-	v.Planned = planned.Operations{Upgrade: n.upgrade.View(now), Restore: n.restore.View(now), RollingRestart: n.rollingRestartView()}
+	v.Planned = planned.Operations{Upgrade: n.upgrade.View(now), Restore: n.restore.View(now), RollingRestart: n.rolling.view()}
 	if n.store.Tracker.MatchesSystemID(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.Lease.Holder
 	}
@@ -167,7 +167,7 @@ func (n *Node) ineligibleReason() string {
 			why = append(why, w)
 		}
 	}
-	for _, p := range n.diskProblems() {
+	for _, p := range n.disks.problems() {
 		if p.Code == problemcode.DiskFailed { // A leader must be able to commit, and to restart PostgreSQL.
 			why = append(why, p.Cause)
 		}
