@@ -11,16 +11,133 @@ linters:
   settings:
     depguard:
       rules:
+        # One rule for each directory of internal, from the bottom up.
+        format:
+          files: ["**/internal/format/**", "!**/cmd/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/pgregent/pgregent/internal/format/
+          deny:
+            - { pkg: github.com/pgregent/pgregent, desc: "text formats depend on nothing else" }
+        sys:
+          files: ["**/internal/sys/**", "!**/cmd/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/pgregent/pgregent/internal/sys/
+            - github.com/pgregent/pgregent/internal/format/
+            - github.com/pgregent/pgregent/internal/wire/problemcode
+            - github.com/pgregent/pgregent/problem
+          deny:
+            - { pkg: github.com/pgregent/pgregent, desc: "the operating system knows nothing of a cluster" }
+        pg:
+          files: ["**/internal/pg/**", "!**/cmd/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/pgregent/pgregent/internal/pg/
+            - github.com/pgregent/pgregent/internal/sys/
+            - github.com/pgregent/pgregent/internal/format/
+            - github.com/pgregent/pgregent/internal/config/pgsettings
+            - github.com/pgregent/pgregent/postgres
+          deny:
+            - { pkg: github.com/pgregent/pgregent, desc: "this is about one server, not a cluster" }
+        security:
+          files: ["**/internal/security/**", "!**/cmd/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/pgregent/pgregent/internal/security/
+            - github.com/pgregent/pgregent/internal/sys/
+            - github.com/pgregent/pgregent/internal/format/
+            - github.com/pgregent/pgregent/internal/pg/slotname
+            - github.com/pgregent/pgregent/internal/wire/cluster
+            - github.com/pgregent/pgregent/dcs$
+          deny:
+            - { pkg: github.com/pgregent/pgregent, desc: "credentials know nothing of PostgreSQL or the HA loop" }
+        core:
+          files: ["**/internal/core/**", "!**/cmd/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/pgregent/pgregent/internal/core/
+            - github.com/pgregent/pgregent/internal/format/
+            - github.com/pgregent/pgregent/internal/config/dynconfig
+            - github.com/pgregent/pgregent/internal/pg/slotname
+            - github.com/pgregent/pgregent/internal/wire/cluster
+            - github.com/pgregent/pgregent/internal/wire/guardapi
+            - github.com/pgregent/pgregent/dcs$
+            - github.com/pgregent/pgregent/postgres/wal
+          deny:
+            - { pkg: github.com/pgregent/pgregent, desc: "decisions depend only on values" }
+        wire:
+          files: ["**/internal/wire/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a format does not know who uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/diagnose, desc: "a format does not know who uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "a format does not know who uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "a format does not know who uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "a format does not know who uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "a format does not know who uses it" }
+        config:
+          files: ["**/internal/config/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "reading a configuration decides nothing" }
+            - { pkg: github.com/pgregent/pgregent/internal/core, desc: "reading a configuration decides nothing" }
+            - { pkg: github.com/pgregent/pgregent/internal/diagnose, desc: "reading a configuration decides nothing" }
+            - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "reading a configuration decides nothing" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "reading a configuration decides nothing" }
+        ops:
+          files: ["**/internal/ops/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "an operation reaches a member through ops.Member, and knows nothing of its transport" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "an operation reaches a member through ops.Member, and knows nothing of its transport" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "an operation reaches a member through ops.Member, and knows nothing of its transport" }
+            - { pkg: net/http, desc: "an operation reaches a member through ops.Member, and knows nothing of its transport" }
+        diagnose:
+          files: ["**/internal/diagnose/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a diagnosis reads reports, not a running member" }
+            - { pkg: github.com/pgregent/pgregent/internal/embedded, desc: "a diagnosis reads reports, not a running member" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "a diagnosis reads reports, not a running member" }
+        agent:
+          files: ["**/internal/agent/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop waits for no service, and reaches other members through peers.Client" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "the HA loop waits for no service, and reaches other members through peers.Client" }
+            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop waits for no service, and reaches other members through peers.Client" }
+            - { pkg: net/http, desc: "the HA loop waits for no service, and reaches other members through peers.Client" }
+        service:
+          files: ["**/internal/service/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a service runs next to the agent, and package ha connects it to the agent and the REST API" }
+            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "a service runs next to the agent, and package ha connects it to the agent and the REST API" }
+        rest:
+          # The metrics name the policy's tasks.
+          files: ["**/internal/rest/**", "!**/internal/rest/loopmetrics.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "the REST API decides nothing; call internal/ops" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/planned, desc: "the REST API decides nothing; call internal/ops" }
+            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the REST API decides nothing; call internal/ops" }
+        embedded:
+          files: ["**/internal/embedded/**", "!**/cmd/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "the DCS knows nothing of the HA loop that uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/core, desc: "the DCS knows nothing of the HA loop that uses it" }
+            - { pkg: github.com/pgregent/pgregent/internal/service, desc: "the DCS knows nothing of the HA loop that uses it" }
+        testing:
+          files: ["$all", "!**/internal/testing/**", "!**/*test/**", "!**/examples/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/testing, desc: "the product links no test support" }
+
+        # The public packages and the programs.
         library:
-          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "**/internal/wire/api/**", "**/internal/agent/callbackrunner/**", "**/internal/wire/cluster/**", "**/internal/core/policy/**", "**/internal/rest/**", "!**/test/**", "!$test"]
+          files: ["$all", "!**/cmd/**", "!**/test/**", "!**/examples/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
         programs:
           # docgen generates documentation from the library's tables. pgregent-etcd marks the lease record in a restored snapshot.
           files: ["**/cmd/**", "!**/cmd/internal/docgen/*.go", "!**/cmd/internal/embedded/server/restoredrecord.go", "!$test"]
+          list-mode: lax
+          allow: [github.com/pgregent/pgregent/internal/agent/nodeaccess]
           deny:
-            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "a program decides nothing; use ha or ha/admin" }
-            - { pkg: github.com/pgregent/pgregent/internal/core/lease, desc: "a program decides nothing; use ha or ha/admin" }
+            - { pkg: github.com/pgregent/pgregent/internal/core, desc: "a program decides nothing; use ha or ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a program decides nothing; use ha or ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "a program decides nothing; use ha or ha/admin" }
         commandline:
@@ -34,17 +151,6 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/service/backups, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/service/restores, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the command line reaches a cluster through ha/admin" }
-        operations:
-          files: ["**/internal/ops/*.go", "!$test"]
-          deny:
-            - { pkg: net/http, desc: "an operation knows nothing of its transport" }
-            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "an operation knows nothing of its transport" }
-            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "an operation reaches a member through ops.Member" }
-        transport:
-          files: ["**/internal/rest/*.go", "!**/internal/rest/loopmetrics.go", "!$test"] # The metrics name the policy's tasks.
-          deny:
-            - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the REST API decides nothing; call internal/ops" }
-            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "the REST API decides nothing; call internal/ops" }
         deadcode:
           files: ["**/cmd/daemon/*.go", "**/cmd/internal/setup/*.go", "!$test"]
           deny:
@@ -73,7 +179,7 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/core/policy, desc: "the HA loop depends on the controller, not the reverse" }
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop depends on the controller, not the reverse" }
         loop:
-          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/wire/api/*.go", "**/internal/rest/*.go", "**/internal/agent/**", "!$test"]
+          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/wire/api/*.go", "**/internal/rest/*.go", "**/internal/agent/**", "**/internal/service/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
@@ -81,23 +187,10 @@ linters:
           files: ["**/ha/**", "**/internal/**", "**/postgres/backup/*.go", "!**/cmd/**", "!**/test/**", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/backup/, desc: "the program chooses the backup tool" }
-        services:
-          files: ["**/internal/service/backups/*.go", "**/internal/service/restores/*.go", "**/internal/service/protected/*.go", "!$test"]
-          deny:
-            - { pkg: github.com/pgregent/pgregent/internal/agent, desc: "a service runs next to the agent; package ha connects them" }
-            - { pkg: github.com/pgregent/pgregent/internal/rest$, desc: "the REST API calls the services, not the reverse" }
-            - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
-            - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
-        agent:
-          files: ["**/internal/agent/**", "**/internal/wire/api/*.go", "!$test"]
-          deny:
-            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from internal/wire/api" }
-            - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the HA loop takes its types from internal/wire/api" }
-            - { pkg: github.com/pgregent/pgregent/internal/service/backups, desc: "the HA loop never waits for a service" }
-            - { pkg: github.com/pgregent/pgregent/internal/service/restores, desc: "the HA loop never waits for a service" }
-            - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }
+
+        # Rules within a directory.
         components:
-          files: ["**/internal/agent/*/*.go", "!$test"]
+          files: ["**/internal/agent/*/*.go", "!**/internal/agent/nodeaccess/*.go", "!$test"]
           deny:
             - { pkg: github.com/pgregent/pgregent/internal/agent$, desc: "a component does not know its owner" }
             - { pkg: os$, desc: "a component does I/O only through its dependencies, which yield the scheduler" }
@@ -110,19 +203,13 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/agent/, desc: "this package is below the other components" }
         pure:
           files:
-            - "**/internal/core/policy/*.go"
+            - "**/internal/core/**"
+            - "**/internal/format/**"
             - "**/internal/wire/cluster/*.go"
-            - "**/internal/core/ancestry/*.go"
             - "**/internal/config/dynconfig/*.go"
-            - "**/internal/format/pyvalue/*.go"
-            - "**/internal/format/redact/*.go"
             - "**/internal/pg/slotname/*.go"
-            - "**/internal/format/spelling/*.go"
-            - "**/internal/format/versioned/*.go"
+            - "**/internal/diagnose/incident/*.go"
             - "**/ha/events/*.go"
-            - "**/internal/core/lease/*.go"
-            - "**/internal/core/syncrep/*.go"
-            - "**/internal/core/fencerules/*.go"
             - "**/postgres/wal/*.go"
             - "!$test"
           deny:
@@ -140,6 +227,7 @@ linters:
         - { pattern: '^time\.Sleep$', msg: "wait for a condition with a deadline, or use testing/synctest" }
         - { pattern: '^time\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker)$', msg: "a pure package gets the time as an argument" }
         - { pattern: '^rand\.(N|Int|IntN|Int64N|Uint64|Uint64N|Float64|Perm|Shuffle|Text|Read)$', msg: "the simulation draws only from its seed" }
+        - { pattern: '^cluster\.(Cluster|Member)\.(Upgrade|Restore|RollingRestart)$', msg: "the failover rules know planned operations only through View.Planned" }
     revive:
       rules:
         - { name: dot-imports }
@@ -152,7 +240,8 @@ linters:
     rules:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
-      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(policy|cluster|ancestry|dynconfig|pyvalue|redact|slotname|spelling|versioned|lease|syncrep|fencerules)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(core|format|wire/cluster|config/dynconfig|pg/slotname|diagnose/incident)|postgres/wal)/' }
       - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/testing/sim/' }
+      - { linters: [forbidigo], text: "the failover rules know", path-except: '^internal/core/policy/' }
 formatters:
   enable: [gofmt]
