@@ -34,7 +34,6 @@ func TestOpenErrorsAreClassified(t *testing.T) {
 		`consul: {host: "` + unresolvable + `:8500"}`:                         true,
 		`zookeeper: {hosts: ["127.0.0.1:1"]}`:                                 true,
 		`zookeeper: {hosts: ["` + unresolvable + `:2181"]}`:                   true,
-		`exhibitor: {hosts: [127.0.0.1], port: 1}`:                            true,
 		`etcd3: {hosts: "127.0.0.1:1", cacert: /missing}`:                     false,
 		`etcd3: {hosts: "127.0.0.1:1", protocol: ftp}`:                        false,
 		`consul: {host: "127.0.0.1:1", scheme: https, cacert: /missing}`:      false,

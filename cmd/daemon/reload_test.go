@@ -72,7 +72,7 @@ func values(t *testing.T, s configfile.Setting) (before, after map[string]any) {
 	before, after = map[string]any{}, map[string]any{}
 	store, _, _ := strings.Cut(s.Path, ".")
 	switch {
-	case store == "consul" || store == "zookeeper" || store == "exhibitor":
+	case store == "consul" || store == "zookeeper":
 		before["etcd3.host"], after["etcd3.host"] = nil, nil
 		before[store+".hosts"], after[store+".hosts"] = []any{"a"}, []any{"a"}
 		if store == "consul" {

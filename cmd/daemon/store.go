@@ -51,7 +51,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 		}
 	case "consul":
 		store, err = openConsul(ctx, c, prefix, log)
-	case "zookeeper", "exhibitor":
+	case "zookeeper":
 		store, err = openZooKeeper(ctx, c, prefix, log)
 	case "kubernetes":
 		store, err = openKubernetes(ctx, c, prefix, member, log)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
@@ -13,7 +12,7 @@ import (
 )
 
 func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
-	z, err := zookeeperConfig(c.Section("zookeeper"), c.Section("exhibitor"))
+	z, err := zookeeperConfig(c.Section("zookeeper"))
 	if err != nil {
 		return nil, err
 	}
@@ -21,13 +20,12 @@ func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *sl
 	return zookeeper.Open(ctx, z)
 }
 
-// zookeeperConfig parses the zookeeper section, or the exhibitor section that replaces it.
-func zookeeperConfig(s, exhibitor configfile.Section) (zookeeper.Config, error) {
+// zookeeperConfig parses the zookeeper section.
+func zookeeperConfig(s configfile.Section) (zookeeper.Config, error) {
 	z := zookeeper.Config{
 		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),
 		Key:         s.Text("key"),
 		KeyPassword: s.Text("key_password"), Insecure: s.IsFalse("verify"),
-		Exhibitor: zookeeper.Exhibitor{Hosts: exhibitor.List("hosts")},
 	}
 	acls, _ := s["set_acls"].(map[string]any)
 	for principal, list := range acls {
@@ -49,11 +47,5 @@ func zookeeperConfig(s, exhibitor configfile.Section) (zookeeper.Config, error) 
 		}
 		z.AuthData[scheme] = fmt.Sprint(credential)
 	}
-	var err error
-	if z.Exhibitor.Port, err = exhibitor.Int("port"); err != nil {
-		return z, err
-	}
-	seconds, err := exhibitor.Int("poll_interval")
-	z.Exhibitor.PollInterval = time.Duration(seconds) * time.Second
-	return z, err
+	return z, nil
 }

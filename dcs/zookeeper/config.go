@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 )
 
-// Config configures the connection to ZooKeeper. Prefix is required, as is either Hosts or Exhibitor. Fields named like
+// Config configures the connection to ZooKeeper. Prefix and Hosts are required. Fields named like
 // settings in Patroni's zookeeper section have the same meaning.
 type Config struct {
 	// Prefix is the path under which all keys are stored, such as "/service/orders". It must begin with '/' and must
@@ -23,9 +23,6 @@ type Config struct {
 
 	// Hosts are host:port or host (port 2181) entries; an element may be a comma-separated list.
 	Hosts []string
-
-	// Exhibitor discovers the hosts if Hosts is empty.
-	Exhibitor Exhibitor
 
 	// UseSSL connects with TLS, to the server's secureClientPort.
 	UseSSL bool
@@ -75,13 +72,10 @@ func (c Config) normalize() (Config, error) {
 	if c.Hosts, err = splitHosts(c.Hosts, defaultPort); err != nil {
 		return c, err
 	}
-	switch {
-	case len(c.Hosts) == 0 && len(c.Exhibitor.Hosts) == 0:
+	if len(c.Hosts) == 0 {
 		return c, errors.New("no host is configured; set hosts")
-	case len(c.Hosts) > 0 && len(c.Exhibitor.Hosts) > 0:
-		return c, errors.New("both hosts and Exhibitor are configured; remove one")
 	}
-	if c.Exhibitor, err = c.Exhibitor.normalize(); err == nil && c.UseSSL {
+	if c.UseSSL {
 		_, err = c.tlsConfig()
 	}
 	return c, err

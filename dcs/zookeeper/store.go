@@ -32,7 +32,6 @@ type Store struct {
 	maxTTL atomic.Int64 // 0 until a session has been rejected as too long
 
 	mu                  sync.Mutex
-	hosts               []string
 	sharedClient        *zkClient     // shared by everything except sessions; nil while disconnected
 	sharedClientChanged chan struct{} // closed, and replaced, when sharedClient changes
 	lastErrByHost       map[string]error
@@ -67,22 +66,13 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("zookeeper: %w", err)
 	}
-	s := &Store{config: config, prefix: escapePath(config.Prefix), hosts: config.Hosts, sharedClientChanged: make(chan struct{}),
+	s := &Store{config: config, prefix: escapePath(config.Prefix), sharedClientChanged: make(chan struct{}),
 		lastErrByHost: make(map[string]error), sessions: make(map[string]*session)}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	s.ctx, s.cancel = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.minTTL.Store(int64(minTTL))
 	s.watchHub = newWatchHub(s)
-	if len(s.hosts) == 0 {
-		found, err := config.Exhibitor.findServers(ctx)
-		if err != nil {
-			s.cancel()
-			return nil, fmt.Errorf("zookeeper: %w", hedged.Unavailable(err))
-		}
-		s.setHosts(found)
-		s.goroutines.Go(func() { config.Exhibitor.poll(s.ctx, s) })
-	}
 	s.goroutines.Go(s.maintainConnection)
 	s.goroutines.Go(s.watchHub.run)
 	if err := s.checkConnection(ctx); err != nil {
@@ -90,7 +80,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		if !matchesAnyError(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
 			err = hedged.Unavailable(err)
 		}
-		return nil, fmt.Errorf("zookeeper: cannot open the DCS at %s: %w", strings.Join(s.Hosts(), ", "), err)
+		return nil, fmt.Errorf("zookeeper: cannot open the DCS at %s: %w", strings.Join(s.config.Hosts, ", "), err)
 	}
 	return s, nil
 }
@@ -121,24 +111,11 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Hosts returns the current list of hosts.
-func (s *Store) Hosts() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.hosts)
-}
-
-func (s *Store) setHosts(hosts []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.hosts = hosts
-}
-
 // hostsConnectedFirst returns the hosts, starting with the connected one.
 func (s *Store) hostsConnectedFirst() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := slices.Clone(s.hosts)
+	all := slices.Clone(s.config.Hosts)
 	if s.sharedClient != nil {
 		if i := slices.Index(all, s.sharedClient.serverHost()); i > 0 {
 			all[0], all[i] = all[i], all[0]
@@ -173,7 +150,7 @@ func (s *Store) maintainConnection() {
 	var order []string
 	for failed := 0; !s.closing.Load(); {
 		if len(order) == 0 {
-			order = s.Hosts()
+			order = slices.Clone(s.config.Hosts)
 		}
 		host := order[0]
 		order = order[1:]
@@ -181,7 +158,7 @@ func (s *Store) maintainConnection() {
 		s.setSharedClient(l, host, err)
 		if err != nil {
 			failed++
-			if n := len(s.Hosts()); failed%n == 0 {
+			if n := len(s.config.Hosts); failed%n == 0 {
 				hedged.Sleep(s.ctx, min(initialBackoff<<min(failed/n-1, 8), maxBackoff))
 			}
 			continue
@@ -276,7 +253,7 @@ func (s *Store) checkOpen(ctx context.Context) error {
 	all := hedged.Failures{context.Cause(ctx)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, h := range s.hosts {
+	for _, h := range s.config.Hosts {
 		if err := s.lastErrByHost[h]; err != nil {
 			all = append(all, err)
 		}

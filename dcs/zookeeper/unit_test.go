@@ -10,13 +10,8 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -64,19 +59,17 @@ func TestWrongConfig(t *testing.T) {
 		t.Errorf("%v, %v", got.Hosts, err)
 	}
 	for want, change := range map[string]func(*Config){
-		"the prefix is empty":        func(c *Config) { c.Prefix = "" },
-		"does not begin with '/'":    func(c *Config) { c.Prefix = "x" },
-		"no host is configured":      func(c *Config) { c.Hosts = nil },
-		"remove one":                 func(c *Config) { c.Exhibitor.Hosts = []string{"e"} },
-		"the port is \"x\"":          func(c *Config) { c.Hosts = []string{"a:x"} },
-		"the host is missing":        func(c *Config) { c.Hosts = []string{":1"} },
-		"the port of Exhibitor is 0": func(c *Config) { c.Hosts, c.Exhibitor.Hosts = nil, []string{"e"} },
-		"permission \"SWIM\"":        func(c *Config) { c.SetACLs = map[string][]string{"CN=x": {"SWIM"}} },
-		"has no permission":          func(c *Config) { c.SetACLs = map[string][]string{"CN=x": nil} },
-		"auth_data: a scheme":        func(c *Config) { c.AuthData = map[string]string{"digest": ""} },
-		"cacert: open":               func(c *Config) { c.UseSSL, c.CACert = true, "/none" },
-		"cert is empty; set both":    func(c *Config) { c.UseSSL, c.Key = true, "/none" },
-		"cert: open":                 func(c *Config) { c.UseSSL, c.Cert = true, "/none" },
+		"the prefix is empty":     func(c *Config) { c.Prefix = "" },
+		"does not begin with '/'": func(c *Config) { c.Prefix = "x" },
+		"no host is configured":   func(c *Config) { c.Hosts = nil },
+		"the port is \"x\"":       func(c *Config) { c.Hosts = []string{"a:x"} },
+		"the host is missing":     func(c *Config) { c.Hosts = []string{":1"} },
+		"permission \"SWIM\"":     func(c *Config) { c.SetACLs = map[string][]string{"CN=x": {"SWIM"}} },
+		"has no permission":       func(c *Config) { c.SetACLs = map[string][]string{"CN=x": nil} },
+		"auth_data: a scheme":     func(c *Config) { c.AuthData = map[string]string{"digest": ""} },
+		"cacert: open":            func(c *Config) { c.UseSSL, c.CACert = true, "/none" },
+		"cert is empty; set both": func(c *Config) { c.UseSSL, c.Key = true, "/none" },
+		"cert: open":              func(c *Config) { c.UseSSL, c.Cert = true, "/none" },
 	} {
 		c := good
 		change(&c)
@@ -178,55 +171,6 @@ func TestWire(t *testing.T) {
 		if ttl != 4*time.Second || id != 7 || closed != 1 || w.zxid != 300 {
 			t.Errorf("in pieces of %d: ttl %v, session %d, closed %d times", size, ttl, id, closed)
 		}
-	}
-}
-
-func TestExhibitor(t *testing.T) {
-	var response atomic.Value
-	response.Store(`{"servers":["10.0.0.2","10.0.0.1"],"port":2181}`)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/exhibitor/v1/cluster/list" {
-			http.NotFound(w, r)
-			return
-		}
-		_, _ = w.Write([]byte(response.Load().(string)))
-	}))
-	defer server.Close()
-	u, _ := url.Parse(server.URL)
-	port, _ := strconv.Atoi(u.Port())
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	e := Exhibitor{Hosts: []string{"127.0.0.2.invalid", u.Hostname()}, Port: port, PollInterval: 10 * time.Millisecond}
-	got, err := e.findServers(ctx)
-	if want := []string{"10.0.0.1:2181", "10.0.0.2:2181"}; err != nil || !slices.Equal(got, want) {
-		t.Fatalf("%q, %v; want %q", got, err, want)
-	}
-	s := &Store{hosts: got}
-	s.config, _ = Config{Prefix: "/p", Hosts: got}.normalize()
-	polls, stop := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		e.Hosts = e.Hosts[1:]
-		e.poll(polls, s)
-	}()
-	response.Store(`{"servers":["10.0.0.3"],"port":2182}`)
-	for !slices.Equal(s.Hosts(), []string{"10.0.0.3:2182"}) && ctx.Err() == nil {
-		<-time.After(time.Millisecond)
-	}
-	for _, bad := range []string{"", "[]", `{"servers":[],"port":2181}`, `{"servers":["x"],"port":0}`} {
-		response.Store(bad)
-		if _, err := e.fetchServers(ctx, server.URL+exhibitorPath); err == nil {
-			t.Errorf("%q was accepted as a response", bad)
-		}
-	}
-	if _, err := e.fetchServers(ctx, server.URL); err == nil || !strings.Contains(err.Error(), "404") {
-		t.Errorf("the wrong path: %v", err)
-	}
-	stop()
-	<-done
-	if got := s.Hosts(); !slices.Equal(got, []string{"10.0.0.3:2182"}) {
-		t.Errorf("the hosts are %q after invalid responses", got)
 	}
 }
 

@@ -167,6 +167,9 @@ func rejectUnsupported(tree map[string]any) []error {
 	if r.Value("raft") != nil {
 		no("raft", "use one of "+strings.Join(configfile.DCSSectionNames(), ", "))
 	}
+	if err := configfile.RejectExhibitor(tree); err != nil {
+		r.Errs = append(r.Errs, err)
+	}
 	for _, w := range dynconfig.Parse(r.Mapping("bootstrap.dcs")).Unsupported {
 		r.Errorf("bootstrap.dcs: %s", w)
 	}

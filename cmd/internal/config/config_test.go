@@ -160,13 +160,32 @@ func TestInvalidSettings(t *testing.T) {
 	}
 }
 
+// Members and clients refuse every way to configure Exhibitor.
+func TestExhibitorIsRefused(t *testing.T) {
+	for want, variable := range map[string]string{
+		"exhibitor is not supported":           "PATRONI_CONFIGURATION=" + full + "\nexhibitor: {hosts: [a], port: 8181}",
+		"zookeeper.exhibitor is not supported": "PATRONI_CONFIGURATION=" + full + "\nzookeeper: {exhibitor: {hosts: [a]}}",
+		"PATRONI_EXHIBITOR_":                   "PATRONI_EXHIBITOR_HOSTS=a,b",
+	} {
+		_, _, memberErr := Load("", []string{variable})
+		_, clientErr := configfile.LoadForClient("", configfile.ClientOptions{Environ: []string{variable}})
+		for _, err := range []error{memberErr, clientErr} {
+			require.ErrorContains(t, err, want)
+			require.ErrorContains(t, err, "zookeeper.hosts")
+		}
+	}
+	for _, url := range []string{"exhibitor://a", "a:8181"} {
+		_, err := configfile.LoadForClient("", configfile.ClientOptions{Scope: "demo", DCSURL: url})
+		require.ErrorContains(t, err, "Exhibitor is not supported")
+	}
+}
+
 // Each DCS section selects its backend, whether it comes from the file or the environment.
 func TestStores(t *testing.T) {
 	etcd := "etcd3:\n  hosts: [10.0.0.1:2379, 10.0.0.2:2379]\n"
 	require.Contains(t, full, etcd)
 	for want, text := range map[string]string{
 		"etcd3": etcd, "zookeeper": "zookeeper: {hosts: '10.0.0.1,10.0.0.2:2182', verify: off, set_acls: {CN=pg1: [ALL]}, auth_data: {digest: 'u:canary'}}\n",
-		"exhibitor":  "exhibitor: {hosts: [a, b], port: 8181, poll_interval: 60}\n",
 		"kubernetes": "kubernetes: {labels: {application: spilo}, use_endpoints: true, ports: [{port: 5432}], pod_ip: 10.0.0.1}\n",
 		"consul":     "consul: {url: 'https://a:8501', token: canary, verify: off, dc: x, consistency: consistent, checks: [], register_service: on, service_tags: [t]}\n",
 	} {
@@ -181,9 +200,6 @@ func TestStores(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, map[string]any{"hosts": []any{"a:1", "b:2"}, "use_ssl": "on",
 		"set_acls": map[string]any{"CN=pg1": []any{"READ"}}}, c.Section("zookeeper"))
-	c, _, err = load(t, bare, "PATRONI_EXHIBITOR_HOSTS=a,b", "PATRONI_EXHIBITOR_PORT=8181")
-	require.NoError(t, err)
-	require.Equal(t, "exhibitor", c.DCSSectionName())
 	c, _, err = load(t, bare, "PATRONI_CONSUL_HOST=a:8500", "PATRONI_CONSUL_TOKEN=canary",
 		"PATRONI_CONSUL_REGISTER_SERVICE=on",
 		"PATRONI_CONSUL_CHECKS=[]", "PATRONI_CONSUL_SERVICE_TAGS=a,b")

@@ -64,7 +64,7 @@ func TestNoVariableIsDropped(t *testing.T) {
 			require.True(t, isReported(c.Path, nil, environ), "%s is ignored silently", environ)
 			continue
 		}
-		if section, _, _ := strings.Cut(c.Path, "."); section == "citus" && len(warnings) == 0 {
+		if section, _, _ := strings.Cut(c.Path, "."); (section == "citus" || section == "exhibitor") && len(warnings) == 0 {
 			require.True(t, isReported(section, nil, environ), "%s is not refused", environ)
 			continue
 		}

@@ -42,6 +42,9 @@ func LoadForClient(path string, o ClientOptions) (*File, error) {
 			return nil, err
 		}
 	}
+	if err := RejectExhibitor(tree); err != nil {
+		return nil, err
+	}
 	if !o.WithoutSecrets {
 		if errs := ResolveSecretFiles(tree, true); len(errs) > 0 {
 			return nil, errors.Join(errs...)
@@ -100,7 +103,7 @@ func applyDCSURL(tree map[string]any, text string) error {
 	if host == "" {
 		host = "localhost"
 	}
-	for _, s := range append(DCSSectionNames(), "etcd", "raft") {
+	for _, s := range append(DCSSectionNames(), "etcd", "exhibitor", "raft") {
 		delete(tree, s)
 	}
 	address := net.JoinHostPort(host, strconv.Itoa(port))
@@ -108,7 +111,7 @@ func applyDCSURL(tree map[string]any, text string) error {
 	case "zookeeper":
 		tree[scheme] = map[string]any{"hosts": []any{address}}
 	case "exhibitor":
-		tree[scheme] = map[string]any{"hosts": []any{host}, "port": port}
+		return errors.New("invalid DCS URL: Exhibitor is not supported; use zookeeper://host:port")
 	default:
 		tree[scheme] = map[string]any{"host": address}
 	}

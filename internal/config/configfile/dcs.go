@@ -12,7 +12,7 @@ const EmbeddedSection = "embedded_etcd"
 
 // DCSSectionNames returns the names of the sections that configure a DCS.
 func DCSSectionNames() []string {
-	return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes", EmbeddedSection}
+	return []string{"etcd3", "consul", "zookeeper", "kubernetes", EmbeddedSection}
 }
 
 // AllDCSSectionNames is like DCSSectionNames, but includes the custom sections that configure a DCS.
@@ -63,3 +63,14 @@ const EtcdV2Caution = "API v2 and v3 have separate keys, so stop all members bef
 // ErrEtcdV2Section rejects the section etcd.
 var ErrEtcdV2Section = errors.New(`etcd is not supported: it selects API v2; replace the line "etcd:" with "etcd3:" ` +
 	"and keep the settings below it. " + EtcdV2Caution)
+
+// RejectExhibitor returns an error if tree has the section exhibitor, or its old form inside the section zookeeper.
+func RejectExhibitor(tree Section) error {
+	for _, path := range []string{"exhibitor", "zookeeper.exhibitor"} {
+		if tree.Value(path) != nil {
+			return fmt.Errorf("%s is not supported: list the ZooKeeper servers in zookeeper.hosts, and remove the section "+
+				"and any PATRONI_EXHIBITOR_* variables", path)
+		}
+	}
+	return nil
+}

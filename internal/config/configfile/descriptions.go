@@ -24,7 +24,7 @@ raft | a mapping | x | - | Patroni's built-in Raft is not supported.
 etcd | a mapping | x | - | The etcd v2 API is not supported. Rename the section to etcd3, on all members at once; see docs/etcd.md.
 consul | a mapping | a | - | Uses Consul as the DCS. See the settings below.
 zookeeper | a mapping | a | - | Uses ZooKeeper as the DCS. See the settings below.
-exhibitor | a mapping | a | - | Uses ZooKeeper as the DCS, with servers discovered through Exhibitor.
+exhibitor | a mapping | x | - | Exhibitor is not supported. List the ZooKeeper servers in zookeeper.hosts.
 restapi.listen | a string | aq | - | The host:port on which the REST API listens.
 restapi.connect_address | a string | a | same as listen | The host:port at which other members and clients reach the REST API.
 restapi.authentication.username | a string | r | - | The user name required for requests that make changes.
@@ -110,9 +110,6 @@ zookeeper.key_password | a string | a | - | The passphrase of key.
 zookeeper.key_password_file | a string | ao | - | A file that contains the value of key_password.
 zookeeper.set_acls | a mapping | a | - | ACLs for new znodes, as a mapping from principal to permissions.
 zookeeper.auth_data | a mapping | a | - | Credentials, as a mapping from scheme to credential, such as digest: user:password.
-exhibitor.hosts | a string or a list | a | - | The Exhibitor hosts.
-exhibitor.port | an integer | a | - | The Exhibitor port.
-exhibitor.poll_interval | an integer | a | 300 | The interval, in seconds, at which the list of ZooKeeper servers is refreshed.
 kubernetes.labels | a mapping | a | - | The labels that identify the cluster's objects and Pods.
 kubernetes.scope_label | a string | a | cluster-name | The name of the label that contains the cluster name.
 kubernetes.namespace | a string | a | default | The Kubernetes namespace. The top-level setting namespace takes precedence.

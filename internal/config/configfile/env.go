@@ -68,6 +68,9 @@ func settingPathsByEnvName() map[string]string {
 	// These are known so that they are refused: a Citus member that ignored them would use other keys in the DCS.
 	add("citus.group", "citus_group")
 	add("citus.database", "citus_database")
+	for _, key := range []string{"hosts", "port", "poll_interval"} {
+		add("exhibitor."+key, "exhibitor_"+key) // refused too
+	}
 	return m
 }
 
