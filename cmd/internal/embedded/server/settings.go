@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/pgregent/pgregent/internal/embedded"
 )
@@ -54,8 +53,7 @@ func etcdConfig(c embedded.Config, log *zap.Logger) *embed.Config {
 
 	s.WarningApplyDuration = time.Second
 	s.WarningUnaryRequestDuration = time.Second
-	s.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log.Named("etcd").WithOptions(zap.IncreaseLevel(zap.WarnLevel),
-		zap.WrapCore(func(core zapcore.Core) zapcore.Core { return withoutProberWarning{core} })))
+	s.ZapLoggerBuilder = embed.NewZapLoggerBuilder(log.Named("etcd").WithOptions(zap.IncreaseLevel(zap.WarnLevel)))
 	return s
 }
 
