@@ -23,7 +23,6 @@ PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 4h ./test/e2e/onewriter ./test/e2
 
 # Extra arguments for the benchmarks, such as BENCH='-run switchover -n 20'. See docs/performance.md.
 BENCH ?=
-SCALE ?=
 
 .PHONY: help
 help: ## list the targets
@@ -127,11 +126,6 @@ bench-rest: ## compare the throughput and latency of the REST API with Patroni's
 bench-build: build
 	@.ci/deps all
 	@go build -o bin/pgregent-bench ./test/bench
-
-.PHONY: scale
-scale: ## measure how many clusters one etcd can serve
-	@.ci/deps all
-	@eval "$$(.ci/env)"; go run ./test/scale $(SCALE)
 endif
 
 .PHONY: lint

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // withBaseline runs measure on a new, empty cluster of plain PostgreSQL under write load. The first node is the
@@ -52,7 +52,7 @@ func baselineOutage(action func(ctx context.Context, s script) error) func(conte
 			if err := s.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 				return 0, err
 			}
-			from, to := s.writer.longestGap(began)
+			from, to := s.writer.LongestGap(began)
 			return to.Sub(from).Seconds(), nil
 		})
 	}
@@ -113,7 +113,7 @@ func baselineRejoin(diverged bool) func(context.Context, *bench) (float64, error
 func setDivergence(ctx context.Context, data string, w *writer, diverged bool) error {
 	if !diverged {
 		w.Stop()
-		lab.Sleep(ctx, 500*time.Millisecond) // let the last writes replicate
+		rig.Sleep(ctx, 500*time.Millisecond) // let the last writes replicate
 		return ctx.Err()
 	}
 	suspendWALSenders(data)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // bench runs scenarios.
@@ -154,7 +154,7 @@ func (b *bench) healthyCluster(ctx context.Context, t haTimings) (*cluster, erro
 	if _, err := c.start(ctx); err != nil {
 		return nil, err
 	}
-	lab.Sleep(ctx, time.Second) // Keep the I/O that follows the base backups out of the measurement.
+	rig.Sleep(ctx, time.Second) // Keep the I/O that follows the base backups out of the measurement.
 	return c, c.awaitFailsafeList(ctx)
 }
 

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // haTimings holds ttl, loop_wait and retry_timeout, in seconds.
@@ -24,8 +22,8 @@ type cluster struct {
 	timings   haTimings
 	data      dataSet
 	dir       string
-	pgBinDir  string    // the programs that a script uses
-	etcd      *lab.Etcd // nil for plain PostgreSQL
+	pgBinDir  string      // the programs that a script uses
+	etcd      *etcdServer // nil for plain PostgreSQL
 	nodes     []*node
 	writer    *writer
 	syncState string // of both standbys in pg_stat_replication, as selected by setReplicationMode
@@ -39,25 +37,21 @@ func (b *bench) newCluster(who contender, t haTimings, data dataSet) (*cluster, 
 		return nil, err
 	}
 	c := &cluster{b: b, contender: who, timings: t, data: data, dir: dir, pgBinDir: b.pgBinDir}
-	config := lab.Config{
+	config := nodeConfig{
 		Scope: scope, PGBinDir: b.pgBinDir, TTL: t.ttl, LoopWait: t.loopWait, RetryTimeout: t.retryTimeout,
 		Parameters: c.settings(), Command: who.commandLine,
 	}
 	c.manager = script{c}
 	if c.hasDaemons() {
 		c.manager = daemons{c}
-		if c.etcd, err = lab.StartEtcd(dir); err != nil {
+		if c.etcd, err = startEtcd(dir); err != nil {
 			return nil, err
 		}
 		config.EtcdAddr = c.etcd.Addr
 	}
-	nodes, err := lab.NewNodes(dir, config)
-	if err != nil {
+	if c.nodes, err = newNodes(dir, config); err != nil {
 		c.close()
 		return nil, err
-	}
-	for _, n := range nodes {
-		c.nodes = append(c.nodes, &node{Node: n})
 	}
 	return c, nil
 }
@@ -194,16 +188,12 @@ func (c *cluster) awaitFailsafeList(ctx context.Context) error {
 	if !c.hasDaemons() {
 		return nil
 	}
-	var nodes []*lab.Node
-	for _, n := range c.nodes {
-		nodes = append(nodes, n.Node)
-	}
-	return lab.AwaitFailsafeList(ctx, nodes)
+	return awaitFailsafeList(ctx, c.nodes)
 }
 
 // awaitHealthy waits until the cluster is healthy and returns the time at which it became healthy.
 func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at time.Time, err error) {
-	err = lab.Await(ctx, within, "one primary and two streaming replicas", func() (ok bool) {
+	err = await(ctx, within, "one primary and two streaming replicas", func() (ok bool) {
 		at, ok = c.healthySince()
 		return ok
 	})
@@ -215,7 +205,7 @@ func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at ti
 
 // awaitRole waits until a node has the given role.
 func (c *cluster) awaitRole(ctx context.Context, n *node, r role) error {
-	return lab.Await(ctx, c.timeout(), fmt.Sprintf("%s is %s", n.Name, r), func() bool { return n.probe.current().role == r })
+	return await(ctx, c.timeout(), fmt.Sprintf("%s is %s", n.Name, r), func() bool { return n.probe.current().role == r })
 }
 
 // awaitReplay waits until both standbys have replayed the WAL that the primary has written so far.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Names of the contenders that the benchmark provides itself, and of those that its targets refer to.
@@ -82,7 +82,7 @@ func (d daemons) stopNode(_ context.Context, n *node) error { return n.Stop(d.ti
 // Status 503 is not an error: Patroni responds with it when the switchover takes longer than 20 s.
 func (d daemons) switchover(ctx context.Context, from, to *node) error {
 	request := fmt.Sprintf(`{"leader":%q,"candidate":%q}`, from.Name, to.Name)
-	for began := time.Now(); ; lab.Sleep(ctx, 200*time.Millisecond) {
+	for began := time.Now(); ; rig.Sleep(ctx, 200*time.Millisecond) {
 		code, body, err := from.Request(ctx, http.MethodPost, "/switchover", request)
 		switch {
 		case err != nil || code == http.StatusOK || code == http.StatusServiceUnavailable:

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // measureIdle measures the resource usage of a cluster without writers or probes.
@@ -30,7 +30,7 @@ func (b *bench) measureUsage(ctx context.Context, name string, c *cluster, durin
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
+	rig.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
 	before, err := c.sampleUsage(ctx)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (b *bench) measureUsage(ctx context.Context, name string, c *cluster, durin
 		return err
 	}
 	began := time.Now()
-	lab.Sleep(ctx, during) // the measurement period
+	rig.Sleep(ctx, during) // the measurement period
 	took := time.Since(began).Seconds()
 	now, methodsNow, err := c.etcd.RequestCounts(ctx)
 	if err != nil {
@@ -122,7 +122,7 @@ func mb(bytes uint64) float64 { return float64(bytes) / 1e6 }
 
 // nodeUsage holds the resource usage of a node's processes and the daemon's own metrics.
 type nodeUsage struct {
-	agent, guard       lab.Usage
+	agent, guard       rig.Usage
 	goroutines, cycles float64 // NaN if not exported
 }
 
@@ -142,7 +142,7 @@ func (c *cluster) sampleUsage(ctx context.Context) ([]nodeUsage, error) {
 			}
 			out[i] = u
 		}
-		lab.Sleep(ctx, 200*time.Millisecond) // the sampling interval
+		rig.Sleep(ctx, 200*time.Millisecond) // the sampling interval
 	}
 	return out, nil
 }
@@ -175,7 +175,7 @@ func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
 		return u, err
 	}
 	u.goroutines, u.cycles = unknownValue(), unknownValue()
-	metrics := lab.ParseMetrics(string(text))
+	metrics := parseMetrics(string(text))
 	if v, ok := metrics["go_goroutines"]; ok {
 		u.goroutines = v
 	}
@@ -186,9 +186,9 @@ func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
 }
 
 // totalUsage returns the total resource usage of the processes.
-func totalUsage(pids []int) (sum lab.Usage, err error) {
+func totalUsage(pids []int) (sum rig.Usage, err error) {
 	for _, pid := range pids {
-		u, err := lab.ProcessUsage(pid)
+		u, err := rig.ProcessUsage(pid)
 		if err != nil {
 			return sum, err
 		}

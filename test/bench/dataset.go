@@ -11,8 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // dataSet is a data directory that is generated once and copied to every node. The zero value stands for a cluster that
@@ -80,7 +78,7 @@ func (b *bench) generateDataSet(ctx context.Context, scale int) (dataSet, error)
 
 // createTables creates the daemons' roles and everything that the scenarios use.
 func (c *cluster) createTables(ctx context.Context, n *node) error {
-	config := lab.Config{Scope: scope}
+	config := nodeConfig{Scope: scope}
 	err := n.exec(ctx, fmt.Sprintf("alter role postgres password '%s'", config.Password()),
 		fmt.Sprintf("create role replicator login replication password '%s'", config.ReplicationPassword()),
 		"create extension pg_buffercache",

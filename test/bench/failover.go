@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // measureLeaderLoss kills agent, guard and PostgreSQL of the leader at once.
@@ -40,7 +40,7 @@ func (b *bench) measureFailover(ctx context.Context, name string, c *cluster, l 
 	l.KillMachine()
 	var next *node
 	limit := time.Duration(4*c.timings.ttl)*time.Second + 30*time.Second
-	err := lab.Await(ctx, limit, "another node is the leader", func() bool {
+	err := await(ctx, limit, "another node is the leader", func() bool {
 		next = c.leader()
 		return next != nil && next != l
 	})
@@ -50,7 +50,7 @@ func (b *bench) measureFailover(ctx context.Context, name string, c *cluster, l 
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return nil, err
 	}
-	from, to := c.writer.longestGap(began)
+	from, to := c.writer.LongestGap(began)
 	events := c.logEvents(began)
 	b.keepTrace(name, began, events, false)
 	f := b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
@@ -103,7 +103,7 @@ func (b *bench) measureRejoin(ctx context.Context, name string, c *cluster, dive
 	}
 	if !diverged { // without a writer there is no outage to measure
 		l.KillMachine()
-		err := lab.Await(ctx, time.Duration(4*c.timings.ttl)*time.Second+30*time.Second, "another node is the leader",
+		err := await(ctx, time.Duration(4*c.timings.ttl)*time.Second+30*time.Second, "another node is the leader",
 			func() bool {
 				n := c.leader()
 				return n != nil && n != l
@@ -114,7 +114,7 @@ func (b *bench) measureRejoin(ctx context.Context, name string, c *cluster, dive
 	} else if _, err := b.measureFailover(ctx, name+", failover", c, l); err != nil {
 		return err
 	}
-	if err := lab.Await(ctx, 30*time.Second, "the other replica streams", func() bool {
+	if err := await(ctx, 30*time.Second, "the other replica streams", func() bool {
 		n := c.leader()
 		for _, o := range c.otherNodes(l) {
 			if n == nil || o != n && (o.probe.current().role != roleStreaming ||
@@ -126,7 +126,7 @@ func (b *bench) measureRejoin(ctx context.Context, name string, c *cluster, dive
 	}); err != nil {
 		return err
 	}
-	lab.Sleep(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
+	rig.Sleep(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
 	if diverged {
 		took, err := b.baselineRewind(ctx, c, l)
 		if err != nil {

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Names of the figures that the targets use.
@@ -59,14 +59,14 @@ func (c *cluster) becomeIdle(ctx context.Context, s productionScenario) error {
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2)
+	rig.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2)
 	return nil
 }
 
 // idleCounters holds the totals of three nodes.
 type idleCounters struct {
 	at                   time.Time
-	daemons              lab.Usage // agents and guards
+	daemons              rig.Usage // agents and guards
 	queries, dcsRequests float64
 }
 
@@ -98,7 +98,7 @@ func measureIdlePeriod(ctx context.Context, r *repetition) error {
 	if err != nil {
 		return err
 	}
-	lab.Sleep(ctx, r.b.idleDuration)  // the measurement period
+	rig.Sleep(ctx, r.b.idleDuration)  // the measurement period
 	y, err := r.readIdleCounters(ctx) // fails if the period was interrupted
 	if err != nil {
 		return err

@@ -19,8 +19,6 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // options holds the command-line flags.
@@ -83,7 +81,7 @@ func run() (int, error) {
 	}
 	var err error
 	if o.pgBinDir == "" {
-		if o.pgBinDir, err = lab.PostgreSQLBinDir(); err != nil {
+		if o.pgBinDir, err = newestBinDir(); err != nil {
 			return 1, err
 		}
 	}
@@ -95,7 +93,7 @@ func run() (int, error) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	if err := lab.BecomeSubreaper(); err != nil {
+	if err := becomeSubreaper(); err != nil {
 		return 1, err
 	}
 	if err := os.Setenv("LC_ALL", "C.UTF-8"); err != nil { // inherited by all servers
@@ -118,7 +116,7 @@ func run() (int, error) {
 		}
 		defer b.jsonOutput.Close()
 	}
-	b.began, b.loadBefore = time.Now(), lab.LoadAverage()
+	b.began, b.loadBefore = time.Now(), loadAverage()
 	if o.empty {
 		err = b.runEmptyDatabase(ctx)
 	} else {
@@ -153,9 +151,9 @@ func reexecUnprivileged(o options) (int, error) {
 	}
 	var programs map[string]string
 	if !o.empty || len(o.otherDaemons) == 0 {
-		programs = lab.ProgramPaths(o.binDir)
+		programs = programPaths(o.binDir)
 	}
-	return lab.ReexecUnprivileged(programs, func(dir string) []string {
+	return reexecAsPostgres(programs, func(dir string) []string {
 		// Later flags override earlier ones.
 		return append(append(append([]string{}, os.Args[1:]...), "-bin="+dir, "-pg="+o.pgBinDir, "-dir="+o.dir), extra...)
 	}, files...)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,54 +9,26 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/internal/testing/pgtest"
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// Environment variables: asProgram makes the test binary run main, and programs is the directory of the binaries that
-// TestMain built.
-const (
-	asProgram = "PGREGENT_TEST_BENCH"
-	programs  = "PGREGENT_TEST_BENCH_BIN"
-)
+// asProgram is the environment variable that makes the test binary run main.
+const asProgram = "PGREGENT_TEST_BENCH"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) != "" {
 		main()
 		return
 	}
-	os.Exit(withPrograms(func() int { return postgrestest.Main(m) }))
-}
-
-// withPrograms builds the daemon and the guard before the test switches to a user that may have no Go toolchain.
-func withPrograms(run func() int) int {
-	if os.Getenv(programs) != "" {
-		return run()
-	}
-	dir, err := os.MkdirTemp("", "pgregent-bin")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		err = os.Chmod(dir, 0o755)
-	}
-	for _, p := range []string{"pgregent", "pgregent-guard"} {
-		if err == nil {
-			build := exec.Command("go", "build", "-o", filepath.Join(dir, p), "github.com/pgregent/pgregent/cmd/"+p)
-			build.Stderr = os.Stderr
-			err = build.Run()
-		}
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench:", err)
-		return 2
-	}
-	_ = os.Setenv(programs, dir)
-	return run()
+	os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
 }
 
 // runBench runs the benchmark once and returns its report and output.
 func runBench(t *testing.T, args ...string) (jsonReport, []byte) {
 	t.Helper()
-	if _, err := lab.EtcdProgram(); err != nil {
+	if _, err := etcdserver.Binary(); err != nil {
 		pgtest.SkipOrFail(t, err.Error())
 	}
 	self, err := os.Executable()
@@ -65,7 +36,7 @@ func runBench(t *testing.T, args ...string) (jsonReport, []byte) {
 		t.Fatal(err)
 	}
 	out := filepath.Join(t.TempDir(), "out.json")
-	cmd := exec.Command(self, append(args, "-n", "1", "-bin", os.Getenv(programs), "-pg",
+	cmd := exec.Command(self, append(args, "-n", "1", "-bin", os.Getenv(rig.ProgramsEnv), "-pg",
 		postgrestest.BinDir(t, "15"), "-json", out)...)
 	cmd.Env = append(os.Environ(), asProgram+"=1")
 	output, err := cmd.CombinedOutput()

@@ -13,12 +13,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// node is one PostgreSQL server and its daemon, if it has one.
+// node is one PostgreSQL server and its daemon, if it has one. Start, Stop and KillMachine must not be called concurrently.
 type node struct {
-	*lab.Node
+	Name            string
+	DataDir         string // data directory; its parent holds the configuration, log, passwords and sockets
+	PGPort, APIPort int    // PostgreSQL and REST API ports on 127.0.0.1
+
+	*process          // most recent daemon process
+	command  []string // daemon command line
+
 	probe      *probe
 	crashTimes []time.Time // when the benchmark killed the postmaster
 	// mayHaveDiverged is set on a primary that failed and was replaced, until it is started again.
@@ -59,7 +65,7 @@ func (n *node) queryNumber(ctx context.Context, sql string) (v float64, err erro
 // awaitCondition waits until an SQL expression is true.
 func (n *node) awaitCondition(ctx context.Context, within time.Duration, condition string) error {
 	return n.withSession(ctx, func(conn *pgx.Conn) (err error) {
-		timeout := lab.Await(ctx, within, condition, func() (ok bool) {
+		timeout := await(ctx, within, condition, func() (ok bool) {
 			err = conn.QueryRow(ctx, "select coalesce("+condition+", false)").Scan(&ok)
 			return ok || err != nil
 		})
@@ -78,9 +84,9 @@ func (n *node) markAsStandby() error {
 
 // processesOfType returns the PIDs of a server's processes of one type, such as "checkpointer".
 func processesOfType(dataDir, processType string) []int {
-	return slices.DeleteFunc(lab.ServerPIDs(dataDir), func(pid int) bool {
+	return slices.DeleteFunc(rig.ServerPIDs(dataDir), func(pid int) bool {
 		// The process title is "postgres: TYPE ..." or, with cluster_name, "postgres: NAME: TYPE ...".
-		return !strings.Contains(lab.CommandName(pid), ": "+processType)
+		return !strings.Contains(rig.CommandName(pid), ": "+processType)
 	})
 }
 
@@ -96,11 +102,11 @@ func (n *node) agentPIDs() []int {
 	if top == 0 {
 		return nil
 	}
-	return lab.FindPIDs(func(pid int, dir string) bool {
+	return rig.FindPIDs(func(pid int, dir string) bool {
 		if pid == top {
 			return true
 		}
 		cwd, _ := os.Readlink(dir + "/cwd")
-		return lab.ParentPID(pid) == top && cwd != n.DataDir && lab.CommandName(pid) != "pgregent-guard"
+		return rig.ParentPID(pid) == top && cwd != n.DataDir && rig.CommandName(pid) != "pgregent-guard"
 	})
 }

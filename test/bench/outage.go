@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Names of figures that several scenarios or the targets use.
@@ -35,7 +35,7 @@ func (r *repetition) startLoad(ctx context.Context) error {
 // measureRate returns by how much a counter grows per second.
 func measureRate(ctx context.Context, during time.Duration, counter func() int) float64 {
 	before, began := counter(), time.Now()
-	lab.Sleep(ctx, during)
+	rig.Sleep(ctx, during)
 	return float64(counter()-before) / time.Since(began).Seconds()
 }
 
@@ -48,7 +48,7 @@ func (r *repetition) measureOutage(ctx context.Context, action func() error) (en
 	if err := r.writer.awaitWrites(ctx, time.Now(), r.timeout()); err != nil {
 		return end, errors.Join(actionErr, err, errors.New(r.describe()))
 	}
-	from, end := r.writer.longestGap(began)
+	from, end := r.writer.LongestGap(began)
 	name := writeOutage
 	if actionErr != nil {
 		name += " of a failed attempt"
@@ -77,7 +77,7 @@ func (c *cluster) failPrimary(ctx context.Context, primary *node, inPlace bool, 
 	if err := c.manager.handleFailure(ctx, primary, inPlace); err != nil {
 		return err
 	}
-	return lab.Await(ctx, c.timeout(), "the primary fails", func() bool {
+	return await(ctx, c.timeout(), "the primary fails", func() bool {
 		return primary.probe.current().firstSeenAt.After(before)
 	})
 }
@@ -106,7 +106,7 @@ func measureCrash(walFactor float64) func(context.Context, *repetition) error {
 		if err != nil {
 			return err
 		}
-		pid := lab.PostmasterPID(primary.DataDir)
+		pid := rig.PostmasterPID(primary.DataDir)
 		if pid == 0 {
 			return errors.New("the primary has no postmaster")
 		}
@@ -194,7 +194,7 @@ func measureStalledSwitchovers(ctx context.Context, p *production, s productionS
 		defer r.close()
 		i := slices.Index(ready, r)
 		if errs[i] == nil {
-			lab.Sleep(ctx, time.Duration(i)*stallSpacing)
+			rig.Sleep(ctx, time.Duration(i)*stallSpacing)
 			errs[i] = measureStalledSwitchover(ctx, r)
 		}
 		p.finish(ctx, r, errs[i])
@@ -217,7 +217,7 @@ func measureStalledSwitchover(ctx context.Context, r *repetition) error {
 	if len(checkpointers) != 1 {
 		return fmt.Errorf("the primary has %d checkpointers", len(checkpointers))
 	}
-	if err := lab.Hold(ctx, checkpointers[0], r.b.stallDuration); err != nil {
+	if err := holdProcess(ctx, checkpointers[0], r.b.stallDuration); err != nil {
 		return fmt.Errorf("suspend the checkpointer: %w", err)
 	}
 	deadline := time.Now().Add(r.b.stallDuration + 20*time.Second)
@@ -226,7 +226,7 @@ func measureStalledSwitchover(ctx context.Context, r *repetition) error {
 		if err := r.manager.switchover(ctx, primary, next); err != nil {
 			return err
 		}
-		return lab.Await(ctx, time.Until(deadline), "the candidate is promoted", func() bool {
+		return await(ctx, time.Until(deadline), "the candidate is promoted", func() bool {
 			return next.probe.current().role == rolePrimary
 		})
 	})

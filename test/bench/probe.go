@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // role is a server's role as observed over SQL.
@@ -82,7 +82,7 @@ func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
 
 func (p *probe) run(ctx context.Context) {
 	var conn *pgx.Conn
-	for ; ctx.Err() == nil; lab.Sleep(ctx, p.interval()) {
+	for ; ctx.Err() == nil; rig.Sleep(ctx, p.interval()) {
 		call, cancel := context.WithTimeout(ctx, time.Second)
 		var err error
 		if conn == nil {

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // Names of the figures that the targets use.
@@ -23,7 +21,7 @@ func (r *repetition) measureJoin(ctx context.Context, primary, n *node, start fu
 	if err := errors.Join(primary.exec(ctx, "checkpoint"), r.awaitRole(ctx, n, roleDown)); err != nil {
 		return err
 	}
-	before, err := lab.BytesWritten()
+	before, err := diskBytesWritten()
 	if err != nil {
 		return err
 	}
@@ -38,7 +36,7 @@ func (r *repetition) measureJoin(ctx context.Context, primary, n *node, start fu
 	if err != nil {
 		return err
 	}
-	after, err := lab.BytesWritten()
+	after, err := diskBytesWritten()
 	if err != nil {
 		return err
 	}

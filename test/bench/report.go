@@ -8,8 +8,6 @@ import (
 	"os"
 	"runtime"
 	"time"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // jsonReport is the output of -json.
@@ -39,7 +37,7 @@ func (b *bench) writeJSON(doc jsonReport) error {
 		return nil
 	}
 	doc.Date = b.began.Format(time.DateOnly)
-	doc.Machine = lab.DescribeMachine(runtime.NumCPU())
+	doc.Machine = describeMachine(runtime.NumCPU())
 	doc.PostgreSQL = b.pgBinDir
 	doc.Load = b.loadBefore
 	doc.Command = os.Args[1:]
@@ -54,7 +52,7 @@ func (b *bench) writeJSON(doc jsonReport) error {
 }
 
 func (b *bench) printHeading(subject string) {
-	fmt.Printf("\n%s: %s, %s; load average before: %.2f, took %v\n\n", subject, lab.DescribeMachine(runtime.NumCPU()),
+	fmt.Printf("\n%s: %s, %s; load average before: %.2f, took %v\n\n", subject, describeMachine(runtime.NumCPU()),
 		b.began.Format(time.DateOnly), b.loadBefore, time.Since(b.began).Round(time.Second))
 }
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Timings to measure: pgregent's defaults, its fastest, and Patroni's defaults (for idle resource usage).
@@ -102,7 +102,7 @@ func measureSwitchover(ctx context.Context, b *bench, name string, c *cluster) e
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.longestGap(began)
+	from, to := c.writer.LongestGap(began)
 	healthy, err := c.awaitHealthy(ctx, time.Minute)
 	if err != nil {
 		return err
@@ -137,12 +137,12 @@ func measureSwitchover(ctx context.Context, b *bench, name string, c *cluster) e
 // measurePostmasterKill kills the primary's postmaster and measures how fast the daemon restarts it in place.
 func measurePostmasterKill(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
-	pid := lab.PostmasterPID(l.DataDir)
+	pid := rig.PostmasterPID(l.DataDir)
 	began := time.Now()
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill the postmaster: %w", err)
 	}
-	if err := lab.Await(ctx, time.Minute, "there is a primary again", func() bool {
+	if err := await(ctx, time.Minute, "there is a primary again", func() bool {
 		s := c.leader()
 		return s != nil && s.probe.current().firstSeenAt.After(began)
 	}); err != nil {
@@ -151,7 +151,7 @@ func measurePostmasterKill(ctx context.Context, b *bench, name string, c *cluste
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.longestGap(began)
+	from, to := c.writer.LongestGap(began)
 	lost, err := c.writer.LostWrites(ctx)
 	if err != nil {
 		return err
@@ -181,11 +181,11 @@ func measureReplicaLoss(ctx context.Context, b *bench, name string, c *cluster) 
 	r := c.otherNodes(c.leader())[0]
 	began := time.Now()
 	r.KillMachine()
-	lab.Sleep(ctx, 3*time.Second) // the duration of the fault
+	rig.Sleep(ctx, 3*time.Second) // the duration of the fault
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.longestGap(began)
+	from, to := c.writer.LongestGap(began)
 	b.results.add(name, "longest time between two writes", kindResult, "s", to.Sub(from).Seconds())
 	return b.restartNode(ctx, name, c, r, "back to streaming", nil)
 }
@@ -227,7 +227,7 @@ func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *nod
 
 // requestRestart requests a restart, retrying for a while if the daemon is busy.
 func requestRestart(ctx context.Context, n *node) (code int, body []byte, err error) {
-	err = lab.Await(ctx, 10*time.Second, "a restart is accepted", func() bool {
+	err = await(ctx, 10*time.Second, "a restart is accepted", func() bool {
 		var e error
 		code, body, e = n.Request(ctx, http.MethodPost, "/restart", "{}")
 		return e != nil || code != http.StatusServiceUnavailable
@@ -261,7 +261,7 @@ func measureRollingRestart(ctx context.Context, b *bench, name string, c *cluste
 	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
-	from, to := c.writer.longestGap(began)
+	from, to := c.writer.LongestGap(began)
 	b.keepTrace(name, began, c.logEvents(began), false)
 	b.results.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
 	b.results.add(name, "all three", kindResult, "s", took.Seconds())

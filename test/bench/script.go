@@ -9,8 +9,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
-
-	"github.com/pgregent/pgregent/test/internal/lab"
 )
 
 // script manages a cluster with PostgreSQL's own tools, without an HA daemon. It reacts to a failure at once and uses
@@ -52,7 +50,7 @@ func (s script) startNode(ctx context.Context, n *node) error {
 }
 
 func (s script) startServer(n *node, options ...string) (err error) {
-	n.Program, err = lab.Start(n.LogFile(), n.DataDir, filepath.Join(s.pgBinDir, "postgres"),
+	n.process, err = startProcess(n.LogFile(), n.DataDir, filepath.Join(s.pgBinDir, "postgres"),
 		append([]string{"-D", n.DataDir, "-p", fmt.Sprint(n.PGPort)}, options...)...)
 	return err
 }
@@ -62,7 +60,7 @@ func (s script) stopNode(ctx context.Context, n *node) error {
 	if err := n.Signal(syscall.SIGINT); err != nil {
 		return err
 	}
-	return lab.Await(ctx, s.timeout(), n.Name+" shuts down", func() bool { return !n.hasPIDFile() })
+	return await(ctx, s.timeout(), n.Name+" shuts down", func() bool { return !n.hasPIDFile() })
 }
 
 // switchover does everything slow while the primary still accepts writes. It leaves the former primary stopped.
@@ -85,7 +83,7 @@ func (s script) switchover(ctx context.Context, from, to *node) error {
 // handleFailure promotes the standby that has received the most WAL, unless inPlace is set.
 func (s script) handleFailure(ctx context.Context, failed *node, inPlace bool) error {
 	// A WAL sender or a backend that is still running could acknowledge another commit.
-	if err := lab.Await(ctx, s.timeout(), "the backends exit", func() bool { return len(failed.ServerPIDs()) == 0 }); err != nil {
+	if err := await(ctx, s.timeout(), "the backends exit", func() bool { return len(failed.ServerPIDs()) == 0 }); err != nil {
 		return err
 	}
 	if inPlace {

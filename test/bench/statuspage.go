@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // measureStatusPage measures an idle cluster with a full event log, while each member's status page is open and
@@ -33,7 +33,7 @@ func measureStatusPage(ctx context.Context, b *bench, name string, c *cluster) e
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
+	rig.Sleep(ctx, 3*time.Duration(c.timings.loopWait)*time.Second/2) // excludes the last writes from the measurement
 	if err := b.recordMemory(ctx, name, "before", c, time.Second); err != nil {
 		return err
 	}
@@ -51,14 +51,14 @@ func measureStatusPage(ctx context.Context, b *bench, name string, c *cluster) e
 		return err
 	}
 	leave()
-	lab.Sleep(ctx, b.idleDuration) // the measurement period
+	rig.Sleep(ctx, b.idleDuration) // the measurement period
 	return b.recordMemory(ctx, name, "afterwards", c, time.Second)
 }
 
 // recordMemory records each node's final and peak memory usage over a period.
 func (b *bench) recordMemory(ctx context.Context, name, when string, c *cluster, during time.Duration) error {
 	agent, guard, most := make([]float64, len(c.nodes)), make([]float64, len(c.nodes)), make([]float64, len(c.nodes))
-	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; lab.Sleep(ctx, time.Second/4) {
+	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; rig.Sleep(ctx, time.Second/4) {
 		for i, n := range c.nodes {
 			a, err := totalUsage(n.agentPIDs())
 			if err != nil {

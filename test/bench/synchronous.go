@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Number of sessions that write back to back, and duration and number of the measurements with and without daemons.
@@ -30,20 +30,20 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 	defer func() { // later scenarios use asynchronous replication
 		_ = c.patchConfig(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
 	}()
-	var all []*lab.Writer
+	var all []*rig.Writer
 	defer func() {
 		for _, w := range all {
 			w.Stop()
 		}
 	}()
 	for i := range busySessions {
-		w, err := lab.StartWriter(ctx, c.dialPrimary, fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
+		w, err := c.startSession(ctx, fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
 		if err != nil {
 			return err
 		}
 		all = append(all, w)
 	}
-	lab.Sleep(ctx, time.Second) // warm-up
+	rig.Sleep(ctx, time.Second) // warm-up
 	var with, without float64
 	for range sampleRounds {
 		with += measureWriteRate(ctx, all)
@@ -60,7 +60,7 @@ func measureSynchronous(ctx context.Context, b *bench, name string, c *cluster) 
 		if err := c.patchConfig(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
 			return err
 		}
-		lab.Sleep(ctx, time.Second) // the measurement period
+		rig.Sleep(ctx, time.Second) // the measurement period
 		b.results.add(name, "write outage while the synchronous standbys change", kindResult, "s",
 			longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
@@ -82,7 +82,7 @@ func (c *cluster) patchConfig(ctx context.Context, settings, names string) error
 	}
 	defer conn.Close(ctx)
 	var have string
-	return errors.Join(lab.Await(ctx, 30*time.Second, "synchronous_standby_names: "+names, func() bool {
+	return errors.Join(await(ctx, 30*time.Second, "synchronous_standby_names: "+names, func() bool {
 		err = conn.QueryRow(ctx, "show synchronous_standby_names").Scan(&have)
 		return err == nil && strings.HasPrefix(have, names) && (names != "" || have == "")
 	}), err)
@@ -112,7 +112,7 @@ func (c *cluster) setPaused(ctx context.Context, on bool) error {
 	if err := c.patch(ctx, fmt.Sprintf(`{"pause":%t}`, on)); err != nil {
 		return err
 	}
-	return lab.Await(ctx, 30*time.Second, "all members are paused", func() bool {
+	return await(ctx, 30*time.Second, "all members are paused", func() bool {
 		for _, n := range c.nodes {
 			_, body, err := n.Request(ctx, http.MethodGet, "/patroni", "")
 			if err != nil || strings.Contains(string(body), `"pause":true`) != on {
@@ -124,12 +124,12 @@ func (c *cluster) setPaused(ctx context.Context, on bool) error {
 }
 
 // measureWriteRate measures the total writes per second.
-func measureWriteRate(ctx context.Context, all []*lab.Writer) float64 {
+func measureWriteRate(ctx context.Context, all []*rig.Writer) float64 {
 	sum, began := 0, time.Now()
 	for _, w := range all {
 		sum -= len(w.AckTimes())
 	}
-	lab.Sleep(ctx, sampleDuration)
+	rig.Sleep(ctx, sampleDuration)
 	for _, w := range all {
 		sum += len(w.AckTimes())
 	}
@@ -137,7 +137,7 @@ func measureWriteRate(ctx context.Context, all []*lab.Writer) float64 {
 }
 
 // longestGap returns the longest period after since in which no session had a write acknowledged.
-func longestGap(all []*lab.Writer, since time.Time) (longest time.Duration) {
+func longestGap(all []*rig.Writer, since time.Time) (longest time.Duration) {
 	var acks []time.Time
 	for _, w := range all {
 		ownAcks := w.AckTimes()

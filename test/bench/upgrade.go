@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 const predictionError = "error of the predicted outage"
@@ -77,7 +77,7 @@ func measureUpgrade(ctx context.Context, r *repetition, primary *node) error {
 		if err != nil || code != http.StatusAccepted {
 			return errors.Join(err, fmt.Errorf("POST /upgrade: %d %s", code, body))
 		}
-		for ; upgrade.State != "done" && ctx.Err() == nil; lab.Sleep(ctx, time.Second/2) {
+		for ; upgrade.State != "done" && ctx.Err() == nil; rig.Sleep(ctx, time.Second/2) {
 			if _, body, err := primary.Request(ctx, http.MethodGet, "/upgrade", ""); err == nil {
 				_ = json.Unmarshal([]byte(body), &upgrade) // the next response may be usable
 			}

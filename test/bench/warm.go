@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // Names of the figures that the targets use.
@@ -80,7 +80,7 @@ func (r *readers) run(ctx context.Context, c *cluster, conn *pgx.Conn) {
 			_ = conn.Close(ctx)
 			conn = nil
 		}
-		lab.Sleep(ctx, probeInterval)
+		rig.Sleep(ctx, probeInterval)
 	}
 	if conn != nil {
 		_ = conn.Close(context.Background())
@@ -101,7 +101,7 @@ func (r *readers) awaitRate(ctx context.Context, rate float64, within time.Durat
 		count int
 	}
 	var window []sample
-	err := lab.Await(ctx, within, fmt.Sprintf("reads reach %.0f per second", rate), func() bool {
+	err := await(ctx, within, fmt.Sprintf("reads reach %.0f per second", rate), func() bool {
 		now := sample{time.Now(), r.total()}
 		window = append(window, now)
 		for len(window) > 1 && now.at.Sub(window[1].at) >= readWindow {
@@ -191,7 +191,7 @@ func (r *repetition) warmContinuously(ctx context.Context, primary *node, hotPag
 	began := time.Now()
 	err := forEach(r.otherNodes(primary), func(n *node) error {
 		most, grewAt := 0.0, began
-		for ; time.Since(began) < 2*r.timeout(); lab.Sleep(ctx, time.Second) {
+		for ; time.Since(began) < 2*r.timeout(); rig.Sleep(ctx, time.Second) {
 			pages, err := n.queryNumber(ctx, countHotBuffers)
 			if pages > most {
 				most, grewAt = pages, time.Now()
@@ -227,7 +227,7 @@ func (r *repetition) measureReadRecovery(ctx context.Context, reads *readers, ho
 	var pagesErr, readsErr error
 	observer.Go(func() {
 		var next *node
-		if readsErr = lab.Await(ctx, 2*r.timeout(), "another node is the primary", func() bool {
+		if readsErr = await(ctx, 2*r.timeout(), "another node is the primary", func() bool {
 			next = r.leader()
 			return next != nil && next != old
 		}); readsErr != nil {
@@ -292,7 +292,7 @@ func measureWarmingCost(ctx context.Context, r *repetition) error {
 // cpuTimeExcept returns the CPU time of a node's daemon and server, including exited backends, without the given PIDs.
 func (n *node) cpuTimeExcept(excluded []int) (sum time.Duration) {
 	for _, pid := range append(n.ServerPIDs(), n.PID()) {
-		if u, err := lab.ProcessUsage(pid); err == nil && !slices.Contains(excluded, pid) {
+		if u, err := rig.ProcessUsage(pid); err == nil && !slices.Contains(excluded, pid) {
 			sum += u.CPU + u.ChildCPU
 		}
 	}

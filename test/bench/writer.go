@@ -8,13 +8,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
 // writer inserts rows continuously and measures the gaps between acknowledgements.
 type writer struct {
-	*lab.Writer
-	loadWriters []*lab.Writer // background sessions with their own tables; their gaps are not measured
+	*rig.Writer
+	loadWriters []*rig.Writer // background sessions with their own tables; their gaps are not measured
 }
 
 // Delays after a successful and after a failed write. The measured session retries at once so that it adds little to an
@@ -29,21 +29,27 @@ const (
 func (c *cluster) startWriter(ctx context.Context, load int, interval time.Duration) error {
 	w := &writer{}
 	for i := range load {
-		l, err := lab.StartWriter(ctx, c.dialPrimary, fmt.Sprintf("load%d", i+1), loadWriteInterval, loadRetryDelay)
+		l, err := c.startSession(ctx, fmt.Sprintf("load%d", i+1), loadWriteInterval, loadRetryDelay)
 		if err != nil {
 			w.stopLoad()
 			return err
 		}
 		w.loadWriters = append(w.loadWriters, l)
 	}
-	l, err := lab.StartWriter(ctx, c.dialPrimary, "bench", interval, retryDelay)
+	l, err := c.startSession(ctx, "bench", interval, retryDelay)
 	if err != nil {
 		w.stopLoad()
 		return err
 	}
 	w.Writer = l
 	c.writer = w
-	return lab.Await(ctx, 30*time.Second, "writes succeed", func() bool { return len(w.AckTimes()) > 50 })
+	return await(ctx, 30*time.Second, "writes succeed", func() bool { return len(w.AckTimes()) > 50 })
+}
+
+// startSession starts one session that writes to table. It waits for interval after a write, and for retry after a failure.
+func (c *cluster) startSession(ctx context.Context, table string, interval, retry time.Duration) (*rig.Writer, error) {
+	return rig.StartWriter(ctx, rig.WriterOptions{Dial: c.dialPrimary, DialTimeout: 2 * time.Second, Table: table,
+		Interval: interval, WriteRetryDelay: retry, DialRetryDelay: retry})
 }
 
 func (c *cluster) stopWriter() {
@@ -78,13 +84,15 @@ func (w *writer) Stop() {
 
 // LostWrites counts the acknowledged writes of all sessions that the primary does not have.
 func (w *writer) LostWrites(ctx context.Context) (int, error) {
-	sum, err := w.Writer.LostWrites(ctx)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(1+len(w.loadWriters))*20*time.Second)
+	defer cancel()
+	sum, err := w.CountLostWrites(ctx)
 	for _, l := range w.loadWriters {
 		if err != nil {
 			return 0, err
 		}
 		var lost int
-		lost, err = l.LostWrites(ctx)
+		lost, err = l.CountLostWrites(ctx)
 		sum += lost
 	}
 	return sum, err
@@ -99,18 +107,7 @@ func (w *writer) acknowledged() int {
 	return sum
 }
 
-// longestGap returns the longest interval between two acknowledgements that ended after since.
-func (w *writer) longestGap(since time.Time) (from, to time.Time) {
-	acks := w.AckTimes()
-	for i := 1; i < len(acks); i++ {
-		if acks[i].After(since) && acks[i].Sub(acks[i-1]) > to.Sub(from) {
-			from, to = acks[i-1], acks[i]
-		}
-	}
-	return from, to
-}
-
 // awaitWrites waits until enough writes were acknowledged after since to consider an outage over.
 func (w *writer) awaitWrites(ctx context.Context, since time.Time, within time.Duration) error {
-	return lab.Await(ctx, within, "writes succeed again", func() bool { return w.HasResumed(since) })
+	return await(ctx, within, "writes succeed again", func() bool { return w.HasResumed(since) })
 }

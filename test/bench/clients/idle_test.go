@@ -14,7 +14,6 @@ import (
 
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/test/internal/initrig"
-	"github.com/pgregent/pgregent/test/internal/lab"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -36,7 +35,7 @@ func BenchmarkIdleCPU(b *testing.B) {
 	var totals [2][]float64
 	byProgram := [2]map[string][]float64{{}, {}}
 	for range *repetitions {
-		before := [2]map[string]lab.Usage{clusters[0].usage(), clusters[1].usage()}
+		before := [2]map[string]rig.Usage{clusters[0].usage(), clusters[1].usage()}
 		began := time.Now()
 		rig.Sleep(b.Context(), idlePeriod)
 		minutes := time.Since(began).Minutes()
@@ -117,8 +116,8 @@ func newCurrentAndBaseline(b *testing.B) [2]*cluster {
 }
 
 // usage returns the sum over all members for each of idlePrograms.
-func (c *cluster) usage() map[string]lab.Usage {
-	sums := map[string]lab.Usage{}
+func (c *cluster) usage() map[string]rig.Usage {
+	sums := map[string]rig.Usage{}
 	for _, m := range c.Members {
 		var found []string
 		for _, pid := range slices.Compact(slices.Sorted(slices.Values(append(m.PIDs(), m.DaemonPID())))) {
@@ -127,7 +126,7 @@ func (c *cluster) usage() map[string]lab.Usage {
 			if !slices.Contains(idlePrograms, program) {
 				continue
 			}
-			u, err := lab.ProcessUsage(pid)
+			u, err := rig.ProcessUsage(pid)
 			require.NoError(c.b, err)
 			total := sums[program]
 			total.CPU += u.CPU + u.ChildCPU

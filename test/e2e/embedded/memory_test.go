@@ -10,7 +10,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/test/internal/lab"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -64,7 +63,7 @@ func usage(t *testing.T, name string, pids []int) float64 {
 	require.Len(t, pids, 3, name)
 	var pss, rss float64
 	for _, pid := range pids {
-		u, err := lab.ProcessUsage(pid)
+		u, err := rig.ProcessUsage(pid)
 		require.NoError(t, err)
 		pss += float64(u.PSS) / 3e6
 		rss += float64(u.RSS) / 3e6
@@ -75,7 +74,7 @@ func usage(t *testing.T, name string, pids []int) float64 {
 
 func pidWithArgument(t *testing.T, argument string) int {
 	t.Helper()
-	pids := lab.FindPIDs(func(_ int, dir string) bool {
+	pids := rig.FindPIDs(func(_ int, dir string) bool {
 		command, _ := os.ReadFile(dir + "/cmdline")
 		return strings.Contains(string(command), argument+"\x00")
 	})

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/test/internal/initrig"
-	"github.com/pgregent/pgregent/test/internal/lab"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -28,20 +28,20 @@ func writeNewConfig(t *testing.T, m *initrig.Member, section string) {
 }
 
 // putKey writes one of the cluster's keys, as another tool would.
-func putKey(t *testing.T, etcd *lab.Etcd, key, value string) {
+func putKey(t *testing.T, etcd *etcdserver.Cluster, key, value string) {
 	body, err := json.Marshal(map[string][]byte{"key": []byte("/service/main/" + key), "value": []byte(value)})
 	require.NoError(t, err)
-	response, err := http.Post("http://"+etcd.Addr+"/v3/kv/put", "application/json", bytes.NewReader(body))
+	response, err := http.Post("http://"+etcd.Addr(0)+"/v3/kv/put", "application/json", bytes.NewReader(body))
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	require.Equal(t, http.StatusOK, response.StatusCode)
 }
 
 // getKey reads one of the cluster's keys, which must exist.
-func getKey(t *testing.T, etcd *lab.Etcd, key string) string {
+func getKey(t *testing.T, etcd *etcdserver.Cluster, key string) string {
 	body, err := json.Marshal(map[string][]byte{"key": []byte("/service/main/" + key)})
 	require.NoError(t, err)
-	response, err := http.Post("http://"+etcd.Addr+"/v3/kv/range", "application/json", bytes.NewReader(body))
+	response, err := http.Post("http://"+etcd.Addr(0)+"/v3/kv/range", "application/json", bytes.NewReader(body))
 	require.NoError(t, err)
 	defer func() { _ = response.Body.Close() }()
 	var result struct{ KVs []struct{ Value []byte } }
@@ -53,10 +53,8 @@ func getKey(t *testing.T, etcd *lab.Etcd, key string) string {
 // TestMove moves a cluster from an external etcd to the embedded DCS and back. PostgreSQL must keep running, and a
 // member that is left behind must not become a second leader.
 func TestMove(t *testing.T) {
-	external, err := lab.StartEtcd(t.TempDir())
-	require.NoError(t, err)
-	t.Cleanup(external.Kill)
-	g := newGuide(t, 2, "--dcs", "etcd3://"+external.Addr)
+	external := etcdserver.Start(t, 1)
+	g := newGuide(t, 2, "--dcs", "etcd3://"+external.Addr(0))
 	pg1, pg2 := g.Members[0], g.Members[1]
 	session, err := pg1.Connect(t.Context())
 	require.NoError(t, err)
@@ -100,7 +98,7 @@ func TestMove(t *testing.T) {
 	write("b")
 
 	for _, m := range g.Members {
-		writeNewConfig(t, m, "etcd3:\n  host: "+external.Addr+"\n")
+		writeNewConfig(t, m, "etcd3:\n  host: "+external.Addr(0)+"\n")
 	}
 	g.awaitOutput(pg1, `^\[\]`, "list", "--format", "json", "-c", pg1.Dir+"/new.yml") // the old member keys expire
 	g.follow("Move to another DCS")
@@ -116,16 +114,10 @@ func TestMove(t *testing.T) {
 
 // TestAbortMove loses the leader after it has moved, and continues in the previous DCS.
 func TestAbortMove(t *testing.T) {
-	var etcds [2]*lab.Etcd
-	for i := range etcds {
-		var err error
-		etcds[i], err = lab.StartEtcd(t.TempDir())
-		require.NoError(t, err)
-		t.Cleanup(etcds[i].Kill)
-	}
-	g := newGuide(t, 2, "--dcs", "etcd3://"+etcds[0].Addr)
+	etcds := [2]*etcdserver.Cluster{etcdserver.Start(t, 1), etcdserver.Start(t, 1)}
+	g := newGuide(t, 2, "--dcs", "etcd3://"+etcds[0].Addr(0))
 	pg1, pg2 := g.Members[0], g.Members[1]
-	writeNewConfig(t, pg1, "etcd3:\n  host: "+etcds[1].Addr+"\n")
+	writeNewConfig(t, pg1, "etcd3:\n  host: "+etcds[1].Addr(0)+"\n")
 	g.run(g.steps("Move to another DCS")[0])
 	pg1.Kill()
 	g.awaitOutput(pg2, `^\[\{[^}]*"pg2"[^}]*\}\]`, "list", "--format", "json")

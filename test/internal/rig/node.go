@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -270,36 +269,13 @@ func (d *Node) KillMachine() {
 func (d *Node) GuardAndServerPIDs() []int { return append(d.GuardPIDs(), d.ServerPIDs()...) }
 
 // GuardPIDs returns the PID of the node's guard, if it has one.
-func (d *Node) GuardPIDs() []int {
-	return findPIDs(func(dir string) bool {
-		cwd, _ := os.Readlink(dir + "/cwd")
-		env, _ := os.ReadFile(dir + "/environ")
-		return cwd != d.DataDir && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+d.DataDir+".pgregent\x00"))
-	})
-}
+func (d *Node) GuardPIDs() []int { return GuardPIDs(d.DataDir) }
 
 // ServerPIDs returns the PIDs of the processes whose working directory is the node's data directory.
-func (d *Node) ServerPIDs() []int { return findPIDs(d.isServerProcDir) }
+func (d *Node) ServerPIDs() []int { return ServerPIDs(d.DataDir) }
 
 // IsServerPID reports whether a process is one of ServerPIDs.
-func (d *Node) IsServerPID(pid int) bool { return d.isServerProcDir(fmt.Sprintf("/proc/%d", pid)) }
-
-func (d *Node) isServerProcDir(dir string) bool {
-	cwd, _ := os.Readlink(dir + "/cwd")
-	return cwd == d.DataDir
-}
-
-func findPIDs(match func(dir string) bool) []int {
-	var pids []int
-	entries, _ := os.ReadDir("/proc")
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err == nil && pid != os.Getpid() && match("/proc/"+e.Name()) {
-			pids = append(pids, pid)
-		}
-	}
-	return pids
-}
+func (d *Node) IsServerPID(pid int) bool { return runsIn(pid, d.DataDir) }
 
 // reap waits for processes that were reparented to this one.
 func reap(pids []int) {
@@ -326,19 +302,8 @@ func (d *Node) Destroy() {
 	}
 }
 
-// PostmasterPID returns the postmaster's PID, or 0. It does not read postmaster.pid, which may be stale or refer to
-// another PID namespace.
-func (d *Node) PostmasterPID() int {
-	servers := d.ServerPIDs()
-	for _, pid := range servers {
-		command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		program, _, _ := strings.Cut(string(command), "\x00") // children are titled "postgres: ..."
-		if filepath.Base(program) == "postgres" && !slices.Contains(servers, parentPID(pid)) {
-			return pid
-		}
-	}
-	return 0
-}
+// PostmasterPID returns the postmaster's PID, or 0.
+func (d *Node) PostmasterPID() int { return PostmasterPID(d.DataDir) }
 
 // WALReceiverPID returns the PID of the WAL receiver, or 0.
 func (d *Node) WALReceiverPID() int {
@@ -347,16 +312,6 @@ func (d *Node) WALReceiverPID() int {
 			[]byte("walreceiver")) {
 			return pid
 		}
-	}
-	return 0
-}
-
-func parentPID(pid int) int {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	_, after, _ := strings.Cut(string(stat), ") ")
-	if f := strings.Fields(after); len(f) > 1 {
-		n, _ := strconv.Atoi(f[1])
-		return n
 	}
 	return 0
 }

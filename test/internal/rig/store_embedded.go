@@ -91,7 +91,7 @@ func (d *Node) EtcdPIDs() []int {
 	if _, ok := d.Cluster.Store.(*Embedded); !ok {
 		return nil
 	}
-	return findPIDs(func(dir string) bool {
+	return FindPIDs(func(_ int, dir string) bool {
 		env, _ := os.ReadFile(dir + "/environ")
 		return bytes.Contains(env, []byte(`"DataDir":"`+d.EtcdDataDir()+`"`))
 	})

@@ -1,55 +1,43 @@
-package lab
+package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 )
 
-// Etcd is a running single-member etcd server.
-type Etcd struct {
-	*Program
+// etcdServer is a running single-member etcd server.
+type etcdServer struct {
+	*process
 	Addr    string // host:port for clients
 	metrics string
 }
 
-// EtcdProgram returns the path of the etcd binary: PGREGENT_ETCD (see .ci/env) if set, otherwise etcd in PATH.
-func EtcdProgram() (string, error) {
-	if p := os.Getenv("PGREGENT_ETCD"); p != "" {
-		return p, nil
-	}
-	p, err := exec.LookPath("etcd")
-	if err != nil {
-		return "", errors.New(`there is no etcd: eval "$(.ci/env)" after .ci/deps, or set PGREGENT_ETCD`)
-	}
-	return p, nil
-}
-
-// StartEtcd starts a server with its data under dir and waits until it is healthy. It uses fsync, as in production.
-func StartEtcd(dir string) (*Etcd, error) {
-	program, err := EtcdProgram()
+// startEtcd starts a server with its data under dir and waits until it is healthy. It uses fsync, as in production.
+func startEtcd(dir string) (*etcdServer, error) {
+	program, err := etcdserver.Binary()
 	if err != nil {
 		return nil, err
 	}
 	var at [3]string
 	for i := range at {
-		port, err := FreePort()
+		port, err := freePort()
 		if err != nil {
 			return nil, err
 		}
 		at[i] = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	e := &Etcd{Addr: at[0], metrics: "http://" + at[2]}
+	e := &etcdServer{Addr: at[0], metrics: "http://" + at[2]}
 	log := filepath.Join(dir, "etcd.log")
-	e.Program, err = Start(log, "", program, "--name=m0", "--data-dir="+filepath.Join(dir, "etcd"),
+	e.process, err = startProcess(log, "", program, "--name=m0", "--data-dir="+filepath.Join(dir, "etcd"),
 		"--listen-client-urls=http://"+at[0], "--advertise-client-urls=http://"+at[0],
 		"--listen-peer-urls=http://"+at[1], "--initial-advertise-peer-urls=http://"+at[1],
 		"--initial-cluster=m0=http://"+at[1],
@@ -57,7 +45,7 @@ func StartEtcd(dir string) (*Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = Await(context.Background(), 20*time.Second, "etcd is healthy", func() bool {
+	err = await(context.Background(), 20*time.Second, "etcd is healthy", func() bool {
 		res, err := http.Get(e.metrics + "/health")
 		if err == nil {
 			_ = res.Body.Close()
@@ -73,7 +61,7 @@ func StartEtcd(dir string) (*Etcd, error) {
 }
 
 // Metrics returns the server's metrics, both by name{labels} and by name summed over all labels.
-func (e *Etcd) Metrics(ctx context.Context) (map[string]float64, error) {
+func (e *etcdServer) Metrics(ctx context.Context) (map[string]float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.metrics+"/metrics", nil)
 	if err != nil {
 		return nil, err
@@ -84,11 +72,11 @@ func (e *Etcd) Metrics(ctx context.Context) (map[string]float64, error) {
 	}
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
-	return ParseMetrics(string(text)), err
+	return parseMetrics(string(text)), err
 }
 
-// ParseMetrics parses the Prometheus text format into the form that Metrics returns.
-func ParseMetrics(text string) map[string]float64 {
+// parseMetrics parses the Prometheus text format into the form that Metrics returns.
+func parseMetrics(text string) map[string]float64 {
 	out := map[string]float64{}
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -112,19 +100,19 @@ func ParseMetrics(text string) map[string]float64 {
 // RequestCounts returns the number of gRPC messages the server has received, in total and per method. A unary call
 // counts once. A stream counts once per request and once more when the client closes it, so a single-request stream
 // such as a LeaseKeepAlive counts twice.
-func (e *Etcd) RequestCounts(ctx context.Context) (all float64, methods map[string]float64, err error) {
+func (e *etcdServer) RequestCounts(ctx context.Context) (all float64, methods map[string]float64, err error) {
 	m, err := e.Metrics(ctx)
 	methods = map[string]float64{}
 	for name, v := range m {
-		labels, ok := strings.CutPrefix(name, ReceivedMessagesMetric+"{")
+		labels, ok := strings.CutPrefix(name, receivedMessagesMetric+"{")
 		_, method, found := strings.Cut(labels, `grpc_method="`)
 		method, _, _ = strings.Cut(method, `"`)
 		if ok && found {
 			methods[method] += v
 		}
 	}
-	return m[ReceivedMessagesMetric], methods, err
+	return m[receivedMessagesMetric], methods, err
 }
 
-// ReceivedMessagesMetric is the metric that RequestCounts reads.
-const ReceivedMessagesMetric = "grpc_server_msg_received_total"
+// receivedMessagesMetric is the metric that RequestCounts reads.
+const receivedMessagesMetric = "grpc_server_msg_received_total"

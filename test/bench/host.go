@@ -1,6 +1,4 @@
-// Package lab provides helpers for the benchmarks: a private etcd server, an unprivileged user for
-// PostgreSQL, and process statistics from /proc. It requires Linux.
-package lab
+package main
 
 import (
 	"errors"
@@ -21,11 +19,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/testing/testserver/shm"
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// FreePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range
+// freePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range
 // (net.ipv4.ip_local_port_range), so that an outgoing connection cannot occupy it before the server listens.
-func FreePort() (port int, err error) {
+func freePort() (port int, err error) {
 	for range 100 {
 		port = 10240 + rand.IntN(32768-10240)
 		var l net.Listener
@@ -36,8 +35,8 @@ func FreePort() (port int, err error) {
 	return 0, err
 }
 
-// PostgreSQLBinDir returns the bin directory of the newest installed Debian PostgreSQL package.
-func PostgreSQLBinDir() (string, error) {
+// newestBinDir returns the bin directory of the newest installed Debian PostgreSQL package.
+func newestBinDir() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(found) == 0 {
 		return "", errors.New("PostgreSQL not found in /usr/lib/postgresql/*/bin; install the postgresql package, or " +
@@ -50,8 +49,8 @@ func PostgreSQLBinDir() (string, error) {
 	return filepath.Dir(slices.MaxFunc(found, func(a, b string) int { return version(a) - version(b) })), nil
 }
 
-// ProgramPaths returns the paths of the daemon and the guard in bin, in the form that ReexecUnprivileged expects.
-func ProgramPaths(bin string) map[string]string {
+// programPaths returns the paths of the daemon and the guard in bin, in the form that reexecAsPostgres expects.
+func programPaths(bin string) map[string]string {
 	programs := map[string]string{}
 	for _, p := range []string{"pgregent", "pgregent-guard"} {
 		programs[p] = filepath.Join(bin, p)
@@ -59,12 +58,12 @@ func ProgramPaths(bin string) map[string]string {
 	return programs
 }
 
-// ReexecUnprivileged re-executes the current program as the user postgres, because PostgreSQL refuses to run as root,
+// reexecAsPostgres re-executes the current program as the user postgres, because PostgreSQL refuses to run as root,
 // and returns its exit code. It copies programs to a directory that this user can read and passes that directory to
 // args to build the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and
 // temporary directory. The directory is removed afterwards, even if the child is killed. The child's shared memory is
 // isolated from the host; see shm.Isolate.
-func ReexecUnprivileged(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
+func reexecAsPostgres(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
 		return 0, fmt.Errorf("PostgreSQL cannot run as root, and the user postgres does not exist: %w", err)
@@ -130,9 +129,9 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// BecomeSubreaper makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise
+// becomeSubreaper makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise
 // they would remain as zombies and appear to be alive.
-func BecomeSubreaper() error {
+func becomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("child subreaper: %w", err)
 	}
@@ -149,13 +148,13 @@ func BecomeSubreaper() error {
 // reapOrphans reaps exited orphans. It leaves other children in this process's session to the code that started them,
 // except for servers and guards, whose exit status is not needed.
 func reapOrphans() {
-	own := procStatFields(os.Getpid())
+	own := rig.ProcStatFields(os.Getpid())
 	tasks, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, f := range tasks {
 		b, _ := os.ReadFile(f)
 		for word := range strings.FieldsSeq(string(b)) {
 			pid, _ := strconv.Atoi(word)
-			s := procStatFields(pid)
+			s := rig.ProcStatFields(pid)
 			if len(s) < 4 || len(own) < 4 || s[0] != "Z" {
 				continue
 			}
@@ -165,4 +164,46 @@ func reapOrphans() {
 			}
 		}
 	}
+}
+
+// describeMachine describes the CPUs, memory and kernel. It includes no host names.
+func describeMachine(cpus int) string {
+	mem, _ := os.ReadFile("/proc/meminfo")
+	kb := 0.0
+	for line := range strings.Lines(string(mem)) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "MemTotal:" {
+			kb, _ = strconv.ParseFloat(f[1], 64)
+		}
+	}
+	model := "unknown processor"
+	cpu, _ := os.ReadFile("/proc/cpuinfo")
+	for line := range strings.Lines(string(cpu)) {
+		if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
+			model = strings.TrimSpace(value)
+			break
+		}
+	}
+	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	return fmt.Sprintf("%d cores (%s), %.0f GB, Linux %s", cpus, model, kb/1e6, strings.TrimSpace(string(kernel)))
+}
+
+// diskBytesWritten flushes the page cache and returns the number of bytes that the machine has written to its disks.
+func diskBytesWritten() (uint64, error) {
+	syscall.Sync()
+	b, err := os.ReadFile("/proc/vmstat")
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := strings.Cut(string(b), "\npgpgout ")
+	value, _, _ := strings.Cut(rest, "\n")
+	kb, err := strconv.ParseUint(value, 10, 64)
+	return kb << 10, err
+}
+
+// loadAverage returns the one-minute load average, which shows whether other work disturbs a measurement.
+func loadAverage() float64 {
+	b, _ := os.ReadFile("/proc/loadavg")
+	first, _, _ := strings.Cut(string(b), " ")
+	v, _ := strconv.ParseFloat(first, 64)
+	return v
 }

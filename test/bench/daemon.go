@@ -1,7 +1,6 @@
-package lab
+package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,20 +12,12 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// Node is one daemon and its PostgreSQL server. Start, Stop and KillMachine must not be called concurrently.
-type Node struct {
-	Name            string
-	DataDir         string // data directory; its parent holds the configuration, log, passwords and sockets
-	PGPort, APIPort int    // PostgreSQL and REST API ports on 127.0.0.1
-
-	*Program          // most recent daemon process
-	command  []string // daemon command line
-}
-
-// Config holds the settings common to all nodes of a cluster.
-type Config struct {
+// nodeConfig holds the settings common to all nodes of a cluster.
+type nodeConfig struct {
 	Scope, EtcdAddr, PGBinDir   string      // EtcdAddr is host:port; PGBinDir is PostgreSQL's bin directory
 	TTL, LoopWait, RetryTimeout int         // seconds
 	Parameters                  [][2]string // postgresql.conf of all nodes
@@ -35,20 +26,20 @@ type Config struct {
 }
 
 // Password returns the superuser password.
-func (c Config) Password() string { return c.Scope + "-superuser" }
+func (c nodeConfig) Password() string { return c.Scope + "-superuser" }
 
 // ReplicationPassword returns the password of the role replicator.
-func (c Config) ReplicationPassword() string { return c.Scope + "-replicator" }
+func (c nodeConfig) ReplicationPassword() string { return c.Scope + "-replicator" }
 
-// NewNodes writes the configuration files of three nodes under dir. It does not start them.
-func NewNodes(dir string, c Config) ([]*Node, error) {
-	var all []*Node
+// newNodes writes the configuration files of three nodes under dir. It does not start them.
+func newNodes(dir string, c nodeConfig) ([]*node, error) {
+	var all []*node
 	for _, name := range []string{"pg1", "pg2", "pg3"} {
-		n := &Node{Name: name, DataDir: filepath.Join(dir, name)}
+		n := &node{Name: name, DataDir: filepath.Join(dir, name)}
 		n.command = c.Command(n.ConfigFile())
 		for _, p := range []*int{&n.PGPort, &n.APIPort} {
 			var err error
-			if *p, err = FreePort(); err != nil {
+			if *p, err = freePort(); err != nil {
 				return nil, err
 			}
 		}
@@ -61,13 +52,13 @@ func NewNodes(dir string, c Config) ([]*Node, error) {
 }
 
 // ConfigFile returns the path of the node's Patroni configuration file.
-func (n *Node) ConfigFile() string { return n.DataDir + ".yml" }
+func (n *node) ConfigFile() string { return n.DataDir + ".yml" }
 
 // LogFile returns the path of the daemon's log, which is appended to across restarts.
-func (n *Node) LogFile() string { return n.DataDir + ".log" }
+func (n *node) LogFile() string { return n.DataDir + ".log" }
 
 // writeConfig writes the node's Patroni file.
-func (n *Node) writeConfig(c Config) error {
+func (n *node) writeConfig(c nodeConfig) error {
 	var parameters []string
 	for _, p := range c.Parameters {
 		parameters = append(parameters, fmt.Sprintf("%s: '%s'", p[0], p[1]))
@@ -99,13 +90,13 @@ postgresql:
 }
 
 // Start starts the daemon.
-func (n *Node) Start() (err error) {
-	n.Program, err = Start(n.LogFile(), "", n.command[0], n.command[1:]...)
+func (n *node) Start() (err error) {
+	n.process, err = startProcess(n.LogFile(), "", n.command[0], n.command[1:]...)
 	return err
 }
 
 // Stop shuts the daemon down gracefully. It returns an error if that takes longer than timeout.
-func (n *Node) Stop(timeout time.Duration) error {
+func (n *node) Stop(timeout time.Duration) error {
 	if n.PID() == 0 {
 		return nil
 	}
@@ -119,38 +110,32 @@ func (n *Node) Stop(timeout time.Duration) error {
 }
 
 // KillMachine simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone.
-// It requires BecomeSubreaper.
-func (n *Node) KillMachine() {
-	if n.Program == nil {
+// It requires becomeSubreaper.
+func (n *node) KillMachine() {
+	if n.process == nil {
 		return
 	}
 	n.Kill()
-	KillAll(func() []int { return append(n.GuardPIDs(), n.ServerPIDs()...) })
+	killAll(func() []int { return append(n.GuardPIDs(), n.ServerPIDs()...) })
 }
 
 // ServerPIDs returns the PIDs of the node's PostgreSQL processes.
-func (n *Node) ServerPIDs() []int { return ServerPIDs(n.DataDir) }
+func (n *node) ServerPIDs() []int { return rig.ServerPIDs(n.DataDir) }
 
 // GuardPIDs returns the PIDs of the node's guard processes, which outlive the daemon.
-func (n *Node) GuardPIDs() []int {
-	return FindPIDs(func(_ int, dir string) bool {
-		cwd, _ := os.Readlink(dir + "/cwd")
-		env, _ := os.ReadFile(dir + "/environ")
-		return cwd != n.DataDir && bytes.Contains(env, []byte("PGREGENT_GUARD_DIR="+n.DataDir+".pgregent\x00"))
-	})
-}
+func (n *node) GuardPIDs() []int { return rig.GuardPIDs(n.DataDir) }
 
 // LogTail returns the last lines of the daemon's log.
-func (n *Node) LogTail(lines int) string {
+func (n *node) LogTail(lines int) string {
 	b, _ := os.ReadFile(n.LogFile())
 	all := strings.Split(strings.TrimSpace(string(b)), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// AwaitFailsafeList waits until every node has read a failsafe list that names all of them. Until then a standby may be
+// awaitFailsafeList waits until every node has read a failsafe list that names all of them. Until then a standby may be
 // refused as a candidate. Nodes that run another daemon are not checked.
-func AwaitFailsafeList(ctx context.Context, nodes []*Node) error {
-	pending := func(n *Node) bool {
+func awaitFailsafeList(ctx context.Context, nodes []*node) error {
+	pending := func(n *node) bool {
 		var status struct {
 			Pgregent *struct{ Failsafe struct{ List []string } }
 		}
@@ -160,13 +145,13 @@ func AwaitFailsafeList(ctx context.Context, nodes []*Node) error {
 		}
 		return status.Pgregent != nil && len(status.Pgregent.Failsafe.List) != len(nodes)
 	}
-	return Await(ctx, time.Minute, "the failsafe list has all members", func() bool {
+	return await(ctx, time.Minute, "the failsafe list has all members", func() bool {
 		return !slices.ContainsFunc(nodes, pending)
 	})
 }
 
 // Request sends a request to the node's REST API and returns the status code and body.
-func (n *Node) Request(ctx context.Context, method, path, body string) (int, []byte, error) {
+func (n *node) Request(ctx context.Context, method, path, body string) (int, []byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:%d%s", n.APIPort, path),
 		strings.NewReader(body))
 	if err != nil {
