@@ -65,7 +65,8 @@ type Config struct {
 	// calls Postgres.Configure; see local.Server.MarkCertificateChanged. If it is nil, the member refuses that setting.
 	SetCertificateNames func(ctx context.Context, names []string) error
 	// Backups is the tool that takes and restores the cluster's backups, such as that of package pgbackrest. It also needs
-	// ClusterKeys and the controller's capability Copies. If it is nil, backups cannot be enabled.
+	// ClusterKeys and a controller with the feature of package postgres/local/restore. If it is nil, backups cannot be
+	// enabled.
 	Backups backup.Tool
 	// DatabaseUsers holds the names of the controller's users under the keys "superuser", "replication" and "rewind". They are
 	// recorded with the backups, so that a cluster can be restored without its configuration files.

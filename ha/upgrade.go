@@ -17,7 +17,7 @@ type UpgradeOptions = admin.UpgradeOptions
 type UpgradeResult = admin.UpgradeResult
 
 // Upgrade upgrades the whole cluster to a later major version of PostgreSQL with pg_upgrade, and returns when all running
-// members have followed. It may be called on any member. All members need the feature.Upgrader capability.
+// members have followed. It may be called on any member. All members need the feature of package postgres/local/upgrade.
 //
 // The error wraps [ErrFailed] if the preflight checks or the cutover failed, or the upgrade was canceled. The cluster then
 // stays on the old version. If ctx is done first, the error wraps [ErrOutcomeUnknown] and the upgrade continues.

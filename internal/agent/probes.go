@@ -78,7 +78,7 @@ func (p *prober) probePostgres(ctx context.Context, r *api.Report, options featu
 	isRunning := r.Server.Responding || r.Writable
 	switch {
 	case prober == nil:
-		return untestedProbeResults(feature.ProbeSkipped, "the controller runs no probes", "implement postgres.Prober")
+		return untestedProbeResults(feature.ProbeSkipped, "the controller runs no probes", "pass probe.Feature() to local.Open")
 	case !isRunning || r.Cluster.InUpgradeCutover(): // pg_upgrade must find no new WAL and no other session.
 		return untestedProbeResults(feature.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}

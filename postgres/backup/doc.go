@@ -5,4 +5,5 @@
 // the cluster's timeline history, and publishes the result as a [Status].
 //
 // Package pgbackrest implements Tool. To use another tool, implement [Tool] and [Repository], and set ha.Config.Backups.
+// The controller needs the feature of package postgres/local/restore.
 package backup

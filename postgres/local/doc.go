@@ -4,6 +4,11 @@
 // Call [Open] as the user that owns the data directory, and pass the result as ha.Config.Postgres. Open works only on
 // Linux; on other systems the package compiles, and package hatest simulates the servers.
 //
+// By default, a Server has what failover needs. Restores, major upgrades, prewarming and probes are each a [Feature] in
+// a package of its own, which a program passes to Open if it wants it:
+//
+//	server, err := local.Open(config, restore.Feature(), upgrade.Feature(), prewarm.Feature(), probe.Feature())
+//
 // A Server manages the same files as Patroni: postgresql.conf and postgresql.base.conf, pg_hba.conf and pg_ident.conf if
 // they are configured, standby.signal, the recovery parameters in postgresql.auto.conf, and the password file. A data
 // directory can therefore move between Patroni and pgregent without being reinitialized.

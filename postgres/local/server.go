@@ -139,7 +139,7 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// Capabilities implements postgres.Controller. A Server has all of them.
+// Capabilities implements postgres.Controller. A Server has all of them, and the features that were passed to Open.
 func (s *Server) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(s)
 	caps.WALTail = s

@@ -81,7 +81,7 @@ func New(env component.Env, store *dcsstate.Store, server *pgserver.Server, rest
 }
 
 var errNoRestorer = errors.New("this member cannot restore in place, because it has no backup tool or its controller lacks " +
-	"the capability Replace")
+	"the feature of postgres/local/restore")
 
 // Observe takes in the restore record.
 func (m *Member) Observe() {

@@ -41,7 +41,7 @@ type Copier interface {
 	// FindDrop returns the latest drop of a table or a database. It searches the WAL from the end of r.Backup to r.ArchiveEnd,
 	// and ignores r.Target. name is that of a table as in SQL, with or without a schema, in the given database or else in
 	// postgres. The drop of that database counts as a drop of the table. If database is empty or equals name, the drop of the
-	// database with exactly that name counts too. It returns ErrNotFound if that WAL has no such drop. It needs as much space as
+	// database with exactly that name counts too. It returns backup.ErrNotFound if that WAL has no such drop. It needs as much space as
 	// a copy. progress may be nil.
 	FindDrop(ctx context.Context, repo backup.Repository, r backup.Recovery, database, name string, progress func(string)) (Drop, error)
 

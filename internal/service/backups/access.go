@@ -27,7 +27,7 @@ func (a access) openAt(ctx context.Context, at backup.Location) (backup.Reposito
 	case a.Tool == nil:
 		return nil, &api.Refusal{Text: errNoTool.Error()}
 	case a.Copier == nil:
-		return nil, refuse("this member's PostgreSQL controller lacks the capability Copies, which backups need")
+		return nil, refuse("this member's PostgreSQL controller lacks the feature of postgres/local/restore, which backups need")
 	}
 	return a.Tool.Open(ctx, at)
 }

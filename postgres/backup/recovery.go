@@ -52,7 +52,7 @@ type Recovery struct {
 	ArchiveEnd wal.LSN `json:"archive_end"`
 	// Warning is set if Backup has failed its restore test or has bad pages, and no sound backup reaches the target, if
 	// the target may lie in WAL that could not be archived, or if it is a time that an earlier restore has discarded. It is a
-	// sentence for the operator. In a [Copy], it also names the databases that an incomplete drop had left invalid.
+	// sentence for the operator. For a restored copy, it also names the databases that an incomplete drop had left invalid.
 	Warning string `json:"warning,omitempty"`
 }
 
