@@ -73,7 +73,19 @@
 //
 // # Operating a cluster
 //
-// A program need not be a member to check a cluster or to switch over. Package ha/admin does what the command line does:
+// Package ha/admin does what the command line does: it checks a cluster, switches over, restarts members and changes the
+// configuration. A node has a client for its own cluster:
+//
+//	change, err := node.Admin().Switchover(ctx, admin.SwitchoverOptions{Candidate: "pg2"})
+//
+// A callback may do this too, because a switchover does not wait for callbacks. The demotion is a newer event, however, and so
+// cancels the callback's context. Detach from it to learn the result:
+//
+//	change, err := node.Admin().Switchover(context.WithoutCancel(ctx), admin.SwitchoverOptions{Leader: e.Member})
+//
+// That callback receives the demotion only after it has returned, so keep it separate from those that route clients.
+//
+// A program need not be a member to operate a cluster:
 //
 //	client, err := admin.New(admin.Config{Cluster: "orders", OpenDCS: openStore})
 //	status, err := client.Status(ctx)
@@ -82,8 +94,8 @@
 //
 // These packages make up a member and its clients:
 //
-//	ha                     Node: run a member, query its status, switch over, fail over, pause
-//	ha/events              event logs and incident reports
+//	ha                     Node: run a member and query its status
+//	ha/events              the entries of a member's event log
 //	ha/fence               the guard process, which stops a primary at its lease deadline
 //	ha/fence/guardapi      the values that an agent and its guard exchange
 //	ha/metrics             a Prometheus collector (separate module)
@@ -91,9 +103,9 @@
 //	ha/rest                the options and the server of the REST API
 //
 //	ha/admin               Client: check, watch and change a cluster from any process
-//	ha/admin/embeddeddcs   operations on the local member's embedded DCS and CA (Linux)
 //	ha/admin/etcddcs       direct access to the external etcd that a configuration file names
 //	ha/health              the results of checks and forecasts
+//	ha/operation           the states and results of operations, such as a rolling restart
 //
 //	dcs                    the Store interface
 //	dcs/etcd               a Store on etcd; likewise dcs/consul, dcs/zookeeper and dcs/kubernetes

@@ -7,7 +7,7 @@
 //
 // To write a callback, convert a function to [Func], optionally set its [Options] with [With], and list it in
 // ha.Config.Callbacks. The subpackages dns, exec, pgbouncer and vip provide ready-made callbacks. Package hatest tests a
-// callback across a failover.
+// callback across a failover. A callback may start a switchover and wait for it; see ha.Node.Admin.
 package callbacks
 
 import (
@@ -33,12 +33,13 @@ const (
 // Role is the role of a member's PostgreSQL server. The values are Patroni's.
 type Role string
 
-// The roles that an Event reports.
+// Roles. An Event reports all but RoleUninitialized.
 const (
 	RolePrimary       Role = "primary"
 	RoleReplica       Role = "replica"
 	RoleStandbyLeader Role = "standby_leader" // the leader of a standby cluster
 	RoleDemoted       Role = "demoted"        // a former primary that is not a replica yet
+	RoleUninitialized Role = "uninitialized"  // the data directory is empty
 )
 
 // Event describes a change of a member's role or state.

@@ -21,10 +21,8 @@
 //
 // # Operating a cluster
 //
-// [Node.Switchover], [Node.Failover], [Node.Pause], [Node.Resume], [Node.PatchConfig] and [Node.StartRollingRestart]
-// act on the cluster and may be called on any member. [Node.Restart] and [Node.Reinitialize] act on the node's own
-// server. They run the same code as the REST API, without its access control and audit log. Their errors wrap
-// [ErrInvalid], [ErrRejected], [ErrUnavailable], [ErrFailed] or [ErrOutcomeUnknown].
+// [Node.Admin] returns a client of package admin, which switches over, pauses, restarts, upgrades and checks the cluster. It may
+// be used on any member, and in a callback.
 //
 // # Reacting to changes
 //

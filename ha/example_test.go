@@ -6,9 +6,11 @@ import (
 	"log"
 	"os"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
@@ -55,4 +57,34 @@ func Example() {
 	// Output:
 	// pg1 accepts writes on timeline 1
 	// Run returned <nil>
+}
+
+// This callback hands leadership back to pg1 whenever its own member has become the primary.
+func ExampleNode_Admin() {
+	var config ha.Config // as for any member other than pg1
+	var node *ha.Node
+
+	// A callback receives no further events until it returns, so do not route clients in the same one.
+	handBack := callbacks.Func(func(ctx context.Context, e callbacks.Event) error {
+		if !e.IsPrimary() {
+			return nil
+		}
+		// The switchover demotes this member, which cancels ctx. The client has its own timeouts.
+		ctx = context.WithoutCancel(ctx)
+		change, err := node.Admin().Switchover(ctx, admin.SwitchoverOptions{Leader: e.Member, Candidate: "pg1"})
+		if err != nil {
+			return err // The node calls again while this member is the primary, for example until pg1 has caught up.
+		}
+		log.Println(change.Leader, "is the leader again")
+		return nil
+	})
+	config.Callbacks = append(config.Callbacks, handBack)
+
+	node, err := ha.New(config)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := node.Run(context.Background()); err != nil {
+		log.Fatal(err)
+	}
 }

@@ -7,9 +7,11 @@ import (
 	"sync/atomic"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
@@ -19,11 +21,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
+// ErrNameTaken is wrapped by the error of [Node.Run] and [Node.CheckNameAvailable] if a running member has the same name.
+var ErrNameTaken = peers.ErrNameTaken
+
 // Node is one member of a cluster. Its methods are safe for concurrent use.
 type Node struct {
 	agent       *agent.Node
 	services    *services
 	subscribers *subscribers
+	adminConfig admin.Config
 	started     atomic.Bool
 }
 
@@ -57,12 +63,14 @@ func New(c Config) (*Node, error) {
 	if err := errors.Join(err, c.checkListener()); err != nil {
 		return nil, err
 	}
-	s = newServices(c, a, config.Peers.(*peerClient))
+	others := config.Peers.(*peerClient)
+	s = newServices(c, a, others)
 	if inPlace != nil {
 		inPlace.Manager, s.rest.InPlace = s.backups, inPlace
 	}
 	exposeAgents()
-	return &Node{agent: a, services: s, subscribers: subscribers}, nil
+	adminConfig := newAdminConfig(c, internalrest.NewInProcessTransport(a, s.rest, author), others)
+	return &Node{agent: a, services: s, subscribers: subscribers, adminConfig: adminConfig}, nil
 }
 
 // Run runs the member until ctx is done. It then hands leadership over, stops PostgreSQL unless the cluster is paused,

@@ -8,9 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 )
 
@@ -29,30 +32,30 @@ func TestSwitchover(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		node := c.Node("pg2")
 		for _, test := range []struct {
-			options ha.SwitchoverOptions
+			options admin.SwitchoverOptions
 			want    error
 		}{
-			{ha.SwitchoverOptions{Candidate: "pg1"}, ha.ErrInvalid},
-			{ha.SwitchoverOptions{At: time.Now().Add(-time.Hour)}, ha.ErrInvalid},
-			{ha.SwitchoverOptions{Candidate: "pg9"}, ha.ErrRejected},
-			{ha.SwitchoverOptions{Leader: "pg3"}, ha.ErrRejected},
+			{admin.SwitchoverOptions{Candidate: "pg1"}, admin.ErrInvalid},
+			{admin.SwitchoverOptions{At: time.Now().Add(-time.Hour)}, admin.ErrInvalid},
+			{admin.SwitchoverOptions{Candidate: "pg9"}, admin.ErrRejected},
+			{admin.SwitchoverOptions{Leader: "pg3"}, admin.ErrRejected},
 		} {
-			_, err := node.Switchover(t.Context(), test.options)
+			_, err := node.Admin().Switchover(t.Context(), test.options)
 			require.ErrorIs(t, err, test.want, "%+v", test.options)
 		}
 
-		leader, err := node.Switchover(t.Context(), ha.SwitchoverOptions{Candidate: "pg3"})
+		change, err := node.Admin().Switchover(t.Context(), admin.SwitchoverOptions{Candidate: "pg3"})
 		require.NoError(t, err)
-		require.Equal(t, "pg3", leader)
+		require.Equal(t, "pg3", change.Leader)
 		c.WaitForReplicas()
 		status := c.Node("pg3").Status()
-		require.Equal(t, ha.RolePrimary, status.Role)
-		require.Equal(t, ha.StateRunning, status.State)
+		require.Equal(t, callbacks.RolePrimary, status.Role)
+		require.Equal(t, admin.StateRunning, status.State)
 		require.EqualValues(t, 2, status.Timeline)
 
-		leader, err = node.Switchover(t.Context(), ha.SwitchoverOptions{Candidate: "pg1", At: time.Now().Add(time.Minute)})
+		change, err = node.Admin().Switchover(t.Context(), admin.SwitchoverOptions{Candidate: "pg1", At: time.Now().Add(time.Minute)})
 		require.NoError(t, err)
-		require.Empty(t, leader)
+		require.Empty(t, change.Leader)
 		c.WaitFor("the scheduled switchover", func() bool { return c.Node("pg1").Status().Writable })
 	})
 }
@@ -61,8 +64,8 @@ func TestSwitchoverOutlivesItsContext(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		_, err := c.Node("pg1").Switchover(ctx, ha.SwitchoverOptions{Candidate: "pg2"})
-		require.ErrorIs(t, err, ha.ErrOutcomeUnknown)
+		_, err := c.Node("pg1").Admin().Switchover(ctx, admin.SwitchoverOptions{Candidate: "pg2"})
+		require.ErrorIs(t, err, admin.ErrOutcomeUnknown)
 		c.WaitFor("the switchover", func() bool { return c.Node("pg2").Status().Writable })
 	})
 }
@@ -71,36 +74,36 @@ func TestDCSUnavailable(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		c.Partition("pg2")
 		node := c.Node("pg2")
-		_, err := node.Switchover(t.Context(), ha.SwitchoverOptions{})
-		require.ErrorIs(t, err, ha.ErrUnavailable)
-		_, err = node.Failover(t.Context(), "pg2")
-		require.ErrorIs(t, err, ha.ErrUnavailable)
-		require.ErrorIs(t, node.Pause(t.Context()), ha.ErrUnavailable)
+		_, err := node.Admin().Switchover(t.Context(), admin.SwitchoverOptions{})
+		require.ErrorIs(t, err, admin.ErrUnavailable)
+		_, err = node.Admin().Failover(t.Context(), admin.FailoverOptions{Candidate: "pg2"})
+		require.ErrorIs(t, err, admin.ErrUnavailable)
+		require.ErrorIs(t, node.Admin().Pause(t.Context(), admin.PauseOptions{}), admin.ErrUnavailable)
 	})
 }
 
 func TestFailover(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
-		_, err := c.Node("pg2").Failover(t.Context(), "")
-		require.ErrorIs(t, err, ha.ErrInvalid)
+		_, err := c.Node("pg2").Admin().Failover(t.Context(), admin.FailoverOptions{Candidate: ""})
+		require.ErrorIs(t, err, admin.ErrInvalid)
 
 		c.Kill("pg1")
-		leader, err := c.Node("pg2").Failover(t.Context(), "pg3")
+		change, err := c.Node("pg2").Admin().Failover(t.Context(), admin.FailoverOptions{Candidate: "pg3"})
 		require.NoError(t, err)
-		require.Equal(t, "pg3", leader)
+		require.Equal(t, "pg3", change.Leader)
 	})
 }
 
 func TestPause(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		node := c.Node("pg2")
-		require.NoError(t, node.Pause(t.Context()))
-		require.NoError(t, node.Pause(t.Context()))
+		require.NoError(t, node.Admin().Pause(t.Context(), admin.PauseOptions{}))
+		require.NoError(t, node.Admin().Pause(t.Context(), admin.PauseOptions{}))
 		c.WaitFor("the pause", func() bool { return node.Status().Paused && c.Node("pg1").Status().Paused })
-		_, err := node.Switchover(t.Context(), ha.SwitchoverOptions{})
-		require.ErrorIs(t, err, ha.ErrInvalid)
+		_, err := node.Admin().Switchover(t.Context(), admin.SwitchoverOptions{})
+		require.ErrorIs(t, err, admin.ErrInvalid)
 
-		require.NoError(t, node.Resume(t.Context()))
+		require.NoError(t, node.Admin().Resume(t.Context(), admin.PauseOptions{}))
 		c.WaitFor("the end of the pause", func() bool { return !c.Node("pg1").Status().Paused })
 	})
 }
@@ -108,8 +111,8 @@ func TestPause(t *testing.T) {
 func TestPatchConfig(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		node := c.Node("pg1")
-		require.ErrorIs(t, node.PatchConfig(t.Context(), map[string]any{"ttl": "soon"}), ha.ErrInvalid)
-		require.NoError(t, node.PatchConfig(t.Context(), map[string]any{"ttl": 30}))
+		require.ErrorIs(t, node.Admin().ChangeConfig(t.Context(), admin.ConfigChange{Patch: map[string]any{"ttl": "soon"}}), admin.ErrInvalid)
+		require.NoError(t, node.Admin().ChangeConfig(t.Context(), admin.ConfigChange{Patch: map[string]any{"ttl": 30}}))
 		c.WaitFor("the new ttl", func() bool { return nodeaccess.Agent(node).Report().TTL == 30*time.Second })
 	})
 }
@@ -117,9 +120,9 @@ func TestPatchConfig(t *testing.T) {
 func TestRestart(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
 		node := c.Node("pg1")
-		require.ErrorIs(t, node.Restart(t.Context(), ha.RestartOptions{IfRole: ha.RoleDemoted}), ha.ErrInvalid)
-		require.ErrorIs(t, node.Restart(t.Context(), ha.RestartOptions{IfRole: ha.RoleReplica}), ha.ErrRejected)
-		require.NoError(t, node.Restart(t.Context(), ha.RestartOptions{}))
+		require.ErrorIs(t, node.Admin().Restart(t.Context(), "pg1", admin.RestartOptions{IfRole: callbacks.RoleDemoted}), admin.ErrInvalid)
+		require.ErrorIs(t, node.Admin().Restart(t.Context(), "pg1", admin.RestartOptions{IfRole: callbacks.RoleReplica}), admin.ErrRejected)
+		require.NoError(t, node.Admin().Restart(t.Context(), "pg1", admin.RestartOptions{}))
 		require.Equal(t, "pg1", c.WaitForLeader())
 		require.EqualValues(t, 1, node.Status().Timeline)
 	})
@@ -127,8 +130,8 @@ func TestRestart(t *testing.T) {
 
 func TestReinitialize(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *hatest.Cluster) {
-		require.ErrorIs(t, c.Node("pg1").Reinitialize(ha.ReinitializeOptions{}), ha.ErrRejected)
-		require.NoError(t, c.Node("pg2").Reinitialize(ha.ReinitializeOptions{}))
+		require.ErrorIs(t, c.Node("pg1").Admin().Reinitialize(t.Context(), "pg1", admin.ReinitializeOptions{}), admin.ErrRejected)
+		require.NoError(t, c.Node("pg2").Admin().Reinitialize(t.Context(), "pg2", admin.ReinitializeOptions{}))
 		c.WaitFor("the replica to stop", func() bool { return !c.Node("pg2").Status().Streaming })
 		c.WaitForReplicas()
 	})
@@ -149,5 +152,41 @@ func TestSubscribe(t *testing.T) {
 		c.Kill("pg3")
 		_, open := <-c.Node("pg3").Subscribe(t.Context())
 		require.False(t, open)
+	})
+}
+
+func TestAdminNeedsNoRESTAPI(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{Members: 1, Configure: func(c *ha.Config) {
+			c.APIURL = ""
+			c.Peers = rest.ClientOptions{}
+		}})
+		ctx, client := t.Context(), c.Node("pg1").Admin()
+		require.NoError(t, client.Restart(ctx, "pg1", admin.RestartOptions{}))
+		require.NoError(t, client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"ttl": 30}}))
+		forecast, err := client.WhatIf(ctx)
+		require.NoError(t, err)
+		require.Equal(t, "pg1", forecast.Leader)
+		require.NoError(t, client.Pause(ctx, admin.PauseOptions{Wait: true}))
+		require.True(t, c.Node("pg1").Status().Paused)
+
+		require.NoError(t, client.Close())
+		require.NoError(t, c.Node("pg1").Admin().Resume(ctx, admin.PauseOptions{Wait: true}), "Close leaves the node's store open")
+	})
+}
+
+func TestAdminUsesPeerCredentialsOnlyForOtherMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{Configure: func(c *ha.Config) {
+			if c.Name == "pg3" {
+				c.Peers.Username = ""
+			}
+		}})
+		ctx, client := t.Context(), c.Node("pg3").Admin()
+		require.ErrorIs(t, client.Restart(ctx, "pg2", admin.RestartOptions{}), admin.ErrUnauthorized)
+		require.ErrorIs(t, c.Node("pg1").Admin().Restart(ctx, "pg2", admin.RestartOptions{IfPending: true}), admin.ErrConditionsNotMet)
+		change, err := client.Switchover(ctx, admin.SwitchoverOptions{Candidate: "pg2"})
+		require.NoError(t, err)
+		require.Equal(t, "pg2", change.Leader)
 	})
 }

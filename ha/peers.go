@@ -92,7 +92,7 @@ func (p *peerClient) Post(ctx context.Context, url string, body []byte) (text st
 	return text, code, err
 }
 
-// RoundTrip implements http.RoundTripper for requests without a body. Like Post, it falls back on the previous credentials.
+// RoundTrip implements http.RoundTripper like rest.Client. Like Post, it falls back on the previous credentials.
 func (p *peerClient) RoundTrip(req *http.Request) (*http.Response, error) {
 	current := p.credentials.Load()
 	res, err := current.client.RoundTrip(req)

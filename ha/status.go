@@ -5,44 +5,16 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
-)
-
-// Role is the role of a member's PostgreSQL server. The values are Patroni's.
-type Role = callbacks.Role
-
-// Roles.
-const (
-	RoleUninitialized Role = cluster.RoleUninitialized // the data directory is empty
-	RolePrimary       Role = callbacks.RolePrimary
-	RoleReplica       Role = callbacks.RoleReplica
-	RoleStandbyLeader Role = callbacks.RoleStandbyLeader // the leader of a standby cluster
-	RoleDemoted       Role = callbacks.RoleDemoted       // a former primary that is not a replica yet
-)
-
-// State is the state of a member's PostgreSQL server. The values are Patroni's.
-type State string
-
-// States.
-const (
-	StateInitializing    State = cluster.StateInitializing
-	StateCreatingReplica State = cluster.StateCreatingReplica
-	StateStarting        State = cluster.StateStarting
-	StateRunning         State = cluster.StateRunning
-	StateRestarting      State = cluster.StateRestarting
-	StateStopping        State = cluster.StateStopping
-	StateStopped         State = cluster.StateStopped
-	StateCrashed         State = cluster.StateCrashed
-	StateUnknown         State = cluster.StateUnknown // PostgreSQL is running, but the node cannot query it
 )
 
 // Status is a summary of a node as of its latest HA cycle.
 type Status struct {
 	Name     string
-	Role     Role
-	State    State
+	Role     callbacks.Role
+	State    admin.State
 	Timeline wal.Timeline // zero if unknown
 
 	// Leader is the name of the cluster's leader as of the last successful DCS read, or empty if there was none.
@@ -73,8 +45,8 @@ func (n *Node) Status() Status {
 	isLeader := r.IsLeader && time.Now().Before(r.LeaderUntil)
 	return Status{
 		Name:           r.Name,
-		Role:           Role(r.Role),
-		State:          State(r.State),
+		Role:           callbacks.Role(r.Role),
+		State:          admin.State(r.State),
 		Timeline:       r.Server.Timeline,
 		Leader:         r.Cluster.Leader.Name,
 		IsLeader:       isLeader,

@@ -108,7 +108,7 @@ func (c *Client) readState(ctx context.Context) (ops.State, error) {
 	case err != nil:
 		return ops.State{}, newError(ErrUnavailable, "%w", err)
 	}
-	return ops.NewState(snapshot), nil
+	return c.decodeState(snapshot), nil
 }
 
 // isClientConfigError reports whether a read has failed because of the client's credentials or the name of its cluster.

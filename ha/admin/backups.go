@@ -128,16 +128,11 @@ func (c *Client) RunBackup(ctx context.Context, o BackupOptions) (backup.Backup,
 	return b, err
 }
 
-// RestoreTestOptions configures [Client.RunRestoreTest].
-type RestoreTestOptions struct {
-	Progress ProgressFunc
-}
-
 // RunRestoreTest has a member verify the repository, restore the newest backup to the end of the archive, and check the result.
 // It needs the admin role. A test that has failed is not an error: see [backup.Test.Failures]. If ctx is done first, the error
 // wraps [ErrOutcomeUnknown], and a test that has begun continues.
-func (c *Client) RunRestoreTest(ctx context.Context, o RestoreTestOptions) (backup.Test, error) {
-	result, err := c.runBackupJob(ctx, api.BackupJobRequest{Kind: backup.JobTest}, o.Progress)
+func (c *Client) RunRestoreTest(ctx context.Context, progress ProgressFunc) (backup.Test, error) {
+	result, err := c.runBackupJob(ctx, api.BackupJobRequest{Kind: backup.JobTest}, progress)
 	return *cmp.Or(result.Test, &backup.Test{}), err
 }
 
@@ -278,7 +273,7 @@ func (c *Client) callBackupsOnAnyMember(ctx context.Context, method, path string
 	if err != nil {
 		return err
 	}
-	text, err := c.callAnyMember(ctx, withoutPatroni(leaderFirst(s.Cluster)), method, path, body, nil)
+	text, err := c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), method, path, body, nil)
 	return decodeBackupResponse(text, err, result)
 }
 

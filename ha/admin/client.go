@@ -27,6 +27,10 @@ type Config struct {
 	// but the client cannot find the cluster while all of them are down.
 	Members []string
 
+	// Gateway, if not empty, is the name of the pgregent member at Members[0]. It alone then receives the requests that any
+	// member can serve, such as a switchover. By default they go to the leader, and then to the others.
+	Gateway string
+
 	// Username and Password authenticate requests to members. An empty Username sends no credentials.
 	Username, Password string
 	// TLS is used for https URLs. If it is nil, certificates are verified against the system's roots.
@@ -96,6 +100,8 @@ func (c Config) validate() error {
 	switch {
 	case len(c.Members) == 0 && c.OpenDCS == nil:
 		return errors.New("Config.Members is empty and Config.OpenDCS is nil; set at least one of them")
+	case c.Gateway != "" && len(c.Members) == 0:
+		return errors.New("Config.Members is empty; set it to the URL of Config.Gateway")
 	case c.OpenDCS != nil && c.Cluster == "":
 		return errors.New("Config.Cluster is empty; set it to the name of the cluster that Config.OpenDCS opens")
 	}

@@ -26,7 +26,7 @@
 //
 // The members carry out an operation that they have accepted, even if the client exits. Canceling the context therefore
 // only ends the wait, with [ErrOutcomeUnknown]. An operation that can be stopped has a method for that, such as
-// [Client.CancelSwitchover]. While it waits, an operation reports to the [ProgressFunc] in its options.
+// [Client.CancelSwitchover]. While it waits, an operation reports to a [ProgressFunc], which may be nil.
 //
 // # Errors
 //

@@ -67,11 +67,11 @@ func (c *Client) ChangeConfig(ctx context.Context, change ConfigChange) error {
 	}
 	request := ops.ConfigChange{Patch: change.Patch, Replace: change.Replace, Author: c.config.Author}
 	// Patroni would store a redacted value as it is. A pgregent member restores the original.
-	members := withoutPatroni(leaderFirst(s.Cluster))
+	members := c.pgregentRecipients(s.Cluster)
 	switch {
 	case change.IfVersion != 0:
 		_, err = ops.WriteConfig(ctx, opsCluster{c}, s.Config, request)
-	case c.hasDirectDCSAccess():
+	case c.hasDirectDCSAccess() && c.config.Gateway == "": // A member also checks the capabilities of its controller.
 		_, err = ops.ChangeConfig(ctx, opsCluster{c}, request)
 	case change.Replace != nil:
 		_, err = c.callAnyMember(ctx, members, http.MethodPut, "/config", change.Replace, nil)

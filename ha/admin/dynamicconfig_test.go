@@ -122,7 +122,7 @@ func TestInvalidConfigChanges(t *testing.T) {
 func TestConcurrentConfigChange(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		read := c.dynamicConfig(t)
-		require.NoError(t, c.Node("pg2").PatchConfig(t.Context(), map[string]any{"maximum_lag_on_failover": 4711}))
+		require.NoError(t, c.Node("pg2").Admin().ChangeConfig(t.Context(), admin.ConfigChange{Patch: map[string]any{"maximum_lag_on_failover": 4711}}))
 		read.Values["ttl"] = 40
 		err := c.client.ChangeConfig(t.Context(), admin.ConfigChange{Replace: read.Values, IfVersion: read.Version})
 		if c.config.OpenDCS == nil {

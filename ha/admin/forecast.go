@@ -46,7 +46,7 @@ type Forecaster struct {
 // The error wraps [ErrRejected] if the cluster has no members. A member that runs but withholds its status would wrongly
 // count as lost, so that is an error too: [ErrUnavailable] after a TLS failure, and otherwise [ErrUnauthorized].
 func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, error) {
-	members := status.opsState().Members
+	members := c.decodeState(status.Snapshot).Members
 	if len(members) == 0 {
 		return nil, newError(ErrRejected, "cluster %s has no members; check its name", status.Cluster)
 	}

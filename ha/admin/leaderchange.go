@@ -91,7 +91,9 @@ func (c *Client) sendLeaderChangeRequest(ctx context.Context, s ops.State, reque
 		first, _ = s.Member(request.Candidate)
 	}
 	recipients := []cluster.Member{first}
-	if !c.hasDirectDCSAccess() {
+	if gateway, ok := c.gateway(); ok {
+		recipients = []cluster.Member{gateway}
+	} else if !c.hasDirectDCSAccess() {
 		others := slices.DeleteFunc(leaderFirst(s.Cluster), func(m cluster.Member) bool { return m.Name == first.Name })
 		recipients = append(recipients, others...)
 	}
@@ -99,7 +101,8 @@ func (c *Client) sendLeaderChangeRequest(ctx context.Context, s ops.State, reque
 		if err != nil {
 			request.progress.report(Progress{Member: r.member, Message: err.Error(), Warning: true, Err: err})
 		}
-		r, accepted, err = c.postAndReportPreparation(ctx, m, "/"+string(request.kind), request.body(), leaderChangeTimeout, request.progress)
+		r, accepted, err = c.postAndReportPreparation(ctx, m, first.Name, "/"+string(request.kind), request.body(), leaderChangeTimeout,
+			request.progress)
 		// Old versions of Patroni switch over at /failover.
 		isUnsupported := r.code == http.StatusNotImplemented && strings.Contains(r.text, "Server does not support this operation")
 		if isUnsupported && request.kind == ops.Switchover {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
@@ -14,11 +15,10 @@ import (
 type Member struct {
 	Name string
 	Role Role
-	// ServerRole is the role of the member's PostgreSQL server: "primary", "replica", "standby_leader", "demoted" or
-	// "uninitialized". It lags behind Role during a leader change. Patroni before version 4 says "master" for "primary".
-	ServerRole string
-	// State is the state of the server, such as [StateRunning].
-	State string
+	// ServerRole is the role of the member's PostgreSQL server. It lags behind Role during a leader change. Patroni before
+	// version 4 says "master" for "primary".
+	ServerRole callbacks.Role
+	State      State
 	// ReplicationState tells how a standby receives WAL: [ReplicationStreaming], "in archive recovery", or "" if it
 	// receives none.
 	ReplicationState string
@@ -70,19 +70,24 @@ const (
 // IsLeader reports whether r is [RoleLeader] or [RoleStandbyLeader].
 func (r Role) IsLeader() bool { return r == RoleLeader || r == RoleStandbyLeader }
 
-// The usual values of [Member.State], which are Patroni's.
+// State is the state of a member's PostgreSQL server. The values are Patroni's, whose members also report others.
+type State string
+
+// States.
 const (
-	StateInitializing    = "initializing new cluster"
-	StateCreatingReplica = "creating replica"
-	StateStarting        = "starting"
-	StateRunning         = "running"
-	StateStopping        = "stopping"
-	StateStopped         = "stopped"
-	StateCrashed         = "crashed"
+	StateInitializing    State = cluster.StateInitializing
+	StateCreatingReplica State = cluster.StateCreatingReplica
+	StateStarting        State = cluster.StateStarting
+	StateRunning         State = cluster.StateRunning
+	StateRestarting      State = cluster.StateRestarting
+	StateStopping        State = cluster.StateStopping
+	StateStopped         State = cluster.StateStopped
+	StateCrashed         State = cluster.StateCrashed
+	StateUnknown         State = cluster.StateUnknown // PostgreSQL is running, but its agent cannot query it
 )
 
 // ReplicationStreaming is the [Member.ReplicationState] of a standby that streams WAL.
-const ReplicationStreaming = "streaming"
+const ReplicationStreaming = cluster.ReplicationStreaming
 
 // Position is a member's position in the WAL.
 type Position struct {
@@ -113,8 +118,8 @@ func newMember(c *cluster.Cluster, m cluster.Member) Member {
 	member := Member{
 		Name:             m.Name,
 		Role:             Role(c.DisplayRole(m.Name)),
-		ServerRole:       m.Role,
-		State:            m.State,
+		ServerRole:       callbacks.Role(m.Role),
+		State:            State(m.State),
 		ReplicationState: m.ReplicationState,
 		ConnURL:          m.ConnURL,
 		APIURL:           m.APIURL,

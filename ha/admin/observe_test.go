@@ -107,7 +107,7 @@ func TestStatus(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		c.Switchover("pg2")
 		c.WaitForReplicas()
-		_, err := c.Node("pg2").StartRollingRestart(t.Context(), ha.RollingRestartOptions{At: time.Now().Add(time.Hour)})
+		_, err := c.Node("pg2").Admin().StartRollingRestart(t.Context(), admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
 
 		status, err := c.client.Status(t.Context())
@@ -273,7 +273,7 @@ func TestWhatIf(t *testing.T) {
 		forecast, err := c.client.WhatIf(t.Context(), "pg1")
 		require.NoError(t, err)
 		require.True(t, forecast.Writes)
-		ofNode, err := c.Node("pg3").WhatIf(t.Context(), "pg1")
+		ofNode, err := c.Node("pg3").Admin().WhatIf(t.Context(), "pg1")
 		require.NoError(t, err)
 		require.Equal(t, ofNode, forecast)
 

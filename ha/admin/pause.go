@@ -80,7 +80,7 @@ func (c *Client) setPaused(ctx context.Context, paused bool, o PauseOptions) err
 	}
 	s, plan, err := c.planPause(ctx, paused)
 	if err == nil && len(plan.Steps) > 0 {
-		_, err = c.callAnyMember(ctx, leaderFirst(s.Cluster), http.MethodPatch, "/config", ops.PausePatch(paused), o.Progress)
+		_, err = c.callAnyMember(ctx, c.recipients(s.Cluster), http.MethodPatch, "/config", ops.PausePatch(paused), o.Progress)
 	}
 	if err != nil || !o.Wait {
 		return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -20,9 +21,11 @@ type LiveStatus struct {
 	// fields below are then zero.
 	Err error
 
-	Cluster                             string
-	ServerRole, State, ReplicationState string // as in Member
-	Timeline                            wal.Timeline
+	Cluster          string
+	ServerRole       callbacks.Role
+	State            State
+	ReplicationState string // as in Member
+	Timeline         wal.Timeline
 	// Position is the end of a primary's WAL. Received and Replayed are a standby's positions. Each is 0 if unknown.
 	Position, Received, Replayed wal.LSN
 	// ServerVersion is PostgreSQL's server_version_num, such as 170004. It is 0 if the server does not respond.
@@ -65,8 +68,8 @@ func newLiveStatus(result api.PollResult) LiveStatus {
 	live := LiveStatus{
 		Name:             cmp.Or(result.Member, s.Name),
 		Cluster:          s.Scope,
-		ServerRole:       s.Role,
-		State:            s.State,
+		ServerRole:       callbacks.Role(s.Role),
+		State:            State(s.State),
 		ReplicationState: s.ReplicationState,
 		Timeline:         s.Timeline,
 		Position:         s.Location,

@@ -15,12 +15,12 @@ const (
 	maxPlannedStopWait = 2 * time.Hour
 )
 
-// postAndReportPreparation sends a request for a switchover or restart, and reports the steps of its preparation until
-// the member responds. The timeout does not run while the member reports that it is preparing or shutting down.
-// accepted reports whether the member was seen to work on a request in the failover key. Like callMember, it fails
+// postAndReportPreparation sends m a request for a switchover or restart, and reports the steps of its preparation until
+// m responds. The timeout does not run while the member named stopping reports that it is preparing or shutting down.
+// accepted reports whether that member was seen to work on a request in the failover key. Like callMember, it fails
 // only if there is no response.
-func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member, path string, body any, timeout time.Duration,
-	progress ProgressFunc) (r response, accepted bool, err error) {
+func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member, stopping, path string, body any,
+	timeout time.Duration, progress ProgressFunc) (r response, accepted bool, err error) {
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	deadline := time.AfterFunc(timeout, cancel)
@@ -48,7 +48,7 @@ func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member,
 		read, endRead := context.WithTimeout(ctx, preparationPollInterval)
 		s, _ := c.readState(read) // A failed read shows no progress.
 		endRead()
-		if now, _ := s.Member(m.Name); now.IsInPlannedShutdown() {
+		if now, _ := s.Member(stopping); now.IsInPlannedShutdown() {
 			deadline.Stop() // A slow progress report must not use up the timeout.
 			accepted = accepted || s.Failover.Requested()
 			preparation.report(now)

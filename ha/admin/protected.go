@@ -63,7 +63,7 @@ func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
 	if err != nil {
 		return ProtectedConfig{}, err
 	}
-	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
+	view, err := c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...)
 	if err != nil {
 		return ProtectedConfig{}, err
 	}
@@ -127,7 +127,7 @@ func (c *Client) prepareProtectedEdit(ctx context.Context, change ProtectedConfi
 	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, before, edit, err
 	}
-	if before, err = c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...); err != nil {
+	if before, err = c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...); err != nil {
 		return s, before, edit, err
 	}
 	if edit, err = parseProtectedValues(change.Replace, protectedValues(before.PostgreSQL, before.CertificateNames)); err != nil {
@@ -165,7 +165,7 @@ func (c *Client) readProtected(ctx context.Context, members ...cluster.Member) (
 
 func (c *Client) editProtected(ctx context.Context, s ops.State, e protected.Edit, progress ProgressFunc) (protected.View, error) {
 	e.Author = c.config.Author
-	return parseProtectedView(c.callAnyMember(ctx, withoutPatroni(leaderFirst(s.Cluster)), http.MethodPut, protected.Path, e,
+	return parseProtectedView(c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), http.MethodPut, protected.Path, e,
 		progress))
 }
 
@@ -214,7 +214,7 @@ func (c *Client) overriddenByProtected(ctx context.Context, s ops.State, before,
 	if _, exists := s.Snapshot.Item(cluster.KeyProtected); !exists || len(changed) == 0 {
 		return nil, nil
 	}
-	view, err := c.readProtected(ctx, withoutPatroni(leaderFirst(s.Cluster))...)
+	view, err := c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...)
 	if err != nil {
 		return nil, []string{"cannot tell whether the protected settings override this change: " + err.Error()}
 	}

@@ -31,9 +31,9 @@ type RestartOptions struct {
 	IfVersionBelow string
 	// IfPending rejects the restart unless a changed parameter needs it.
 	IfPending bool
-	// Timeout limits the startup time. It defaults to primary_start_timeout. A [Client] rounds it up to seconds.
+	// Timeout limits the startup time. It defaults to primary_start_timeout. It is rounded up to seconds.
 	Timeout time.Duration
-	// Progress receives the steps of the member's preparation. Only a [Client] calls it.
+	// Progress receives the steps of the member's preparation.
 	Progress ProgressFunc
 }
 
@@ -84,9 +84,20 @@ const textBusy = " already in progress"
 func (s Status) CheckRestart(o RestartOptions) error { return o.check(s.Paused) }
 
 func (o RestartOptions) check(paused bool) error {
-	_, err := ops.NewRestartRequest(ops.RestartOptions{At: o.At, IfRole: string(o.IfRole), IfVersionBelow: o.IfVersionBelow,
-		IfPending: o.IfPending, Timeout: o.Timeout}, paused)
-	return err
+	switch {
+	case !o.At.IsZero() && paused:
+		return ops.ErrRestartScheduledInPause
+	case o.IfRole != "" && !ops.IsValidRestartRole(string(o.IfRole)):
+		return newError(ErrInvalid, "IfRole is %q, expected primary, standby_leader or replica", o.IfRole)
+	case o.Timeout < 0:
+		return newError(ErrInvalid, "Timeout is negative")
+	case o.IfVersionBelow == "":
+		return nil
+	}
+	if _, err := ops.ParsePostgresVersion(o.IfVersionBelow); err != nil {
+		return newError(ErrInvalid, "%v", err)
+	}
+	return nil
 }
 
 // readMembers reads the cluster for an operation on the named members, and returns their records.
@@ -164,7 +175,7 @@ func (c *Client) Restart(ctx context.Context, member string, o RestartOptions) e
 		return err
 	}
 	timeout := s.Config.PrimaryStartTimeout + s.Config.PrimaryStopTimeout + leaderChangeTimeout // the member's, and a margin
-	r, _, err := c.postAndReportPreparation(ctx, records[0], "/restart", o.body(), timeout, o.Progress)
+	r, _, err := c.postAndReportPreparation(ctx, records[0], member, "/restart", o.body(), timeout, o.Progress)
 	switch {
 	case err != nil:
 		return err

@@ -57,7 +57,7 @@ func TestScheduledRestartIsCanceled(t *testing.T) {
 		requireOnlyClass(t, err, admin.ErrNothingToCancel)
 		o := admin.RestartOptions{At: time.Now().Add(time.Hour)}
 		require.NoError(t, c.client.Restart(ctx, "pg2", o))
-		requireOnlyClass(t, c.Node("pg2").Restart(ctx, o), admin.ErrRejected)
+		requireOnlyClass(t, c.Node("pg2").Admin().Restart(ctx, "pg2", o), admin.ErrRejected)
 		requireOnlyClass(t, c.client.Restart(ctx, "pg2", o), admin.ErrRejected)
 
 		c.WaitFor("the published schedule", func() bool { _, err := c.client.PlanCancelRestart(ctx, "pg2"); return err == nil })
@@ -99,7 +99,7 @@ func TestRollingRestartFollowsItsPlan(t *testing.T) {
 func TestRollingRestartIsCanceled(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
 		ctx := t.Context()
-		requireOnlyClass(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}), admin.ErrNothingToCancel)
+		requireOnlyClass(t, c.client.CancelRollingRestart(ctx, nil), admin.ErrNothingToCancel)
 		_, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{Timeout: -1})
 		requireOnlyClass(t, err, admin.ErrInvalid)
 		scheduled, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
@@ -110,7 +110,7 @@ func TestRollingRestartIsCanceled(t *testing.T) {
 		require.NoError(t, err)
 
 		c.Kill("pg1") // Another member handles the request.
-		require.NoError(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}))
+		require.NoError(t, c.client.CancelRollingRestart(ctx, nil))
 		ended, err := c.client.WaitForRollingRestart(ctx, scheduled, nil)
 		requireOnlyClass(t, err, admin.ErrFailed)
 		require.Equal(t, admin.RollingRestartCanceled, ended.State)
@@ -157,7 +157,7 @@ func TestWaitIsForOneRollingRestart(t *testing.T) {
 		ctx := t.Context()
 		canceled, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
-		require.NoError(t, c.client.CancelRollingRestart(ctx, admin.CancelOptions{}))
+		require.NoError(t, c.client.CancelRollingRestart(ctx, nil))
 		_, err = c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.NoError(t, err)
 		_, err = c.client.WaitForRollingRestart(ctx, canceled, nil)

@@ -114,27 +114,21 @@ func (c *Client) awaitStagedRestore(ctx context.Context, id string, progress Pro
 	return plan, nil
 }
 
-// ConfirmRestoreOptions configures [Client.ConfirmRestore].
-type ConfirmRestoreOptions struct {
-	// ID is that of the [InPlacePlan]. It is required.
-	ID       string
-	Progress ProgressFunc
-}
-
 // ConfirmRestore replaces the cluster's data with the staged copies, and returns when the members that had one run on the new
-// timeline. The cluster accepts no writes for some seconds. It needs the admin role, and only ctx limits the wait.
+// timeline. id is that of the plan. The cluster accepts no writes for some seconds. It needs the admin role, and only ctx
+// limits the wait.
 //
 // The error wraps [ErrFailed] if the restore was abandoned. The cluster then still has all of its data.
-func (c *Client) ConfirmRestore(ctx context.Context, o ConfirmRestoreOptions) error {
+func (c *Client) ConfirmRestore(ctx context.Context, id string, progress ProgressFunc) error {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
-	if o.ID == "" {
-		return newError(ErrInvalid, "ConfirmRestoreOptions.ID is required")
+	if id == "" {
+		return newError(ErrInvalid, "the ID of the restore is empty; pass that of its plan")
 	}
-	if _, err := c.requestRestore(ctx, api.RestoreRequest{Confirm: o.ID}); err != nil {
+	if _, err := c.requestRestore(ctx, api.RestoreRequest{Confirm: id}); err != nil {
 		return err
 	}
-	_, err := ops.AwaitRestore(ctx, opsCluster{c}, o.ID, o.Progress.reportStep, func(cluster.Cluster) bool { return false })
+	_, err := ops.AwaitRestore(ctx, opsCluster{c}, id, progress.reportStep, func(cluster.Cluster) bool { return false })
 	return err
 }
 
@@ -143,7 +137,7 @@ func (c *Client) ConfirmRestore(ctx context.Context, o ConfirmRestoreOptions) er
 func (c *Client) CancelRestore(ctx context.Context) error {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err == nil {
-		_, err = c.callAnyMember(ctx, withoutPatroni(leaderFirst(s.Cluster)), http.MethodDelete, api.RestorePath, nil, nil)
+		_, err = c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), http.MethodDelete, api.RestorePath, nil, nil)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ type RollingRestartOptions struct {
 	Timeout time.Duration
 	// DryRun checks the request and returns its steps without storing it.
 	DryRun bool
-	// Progress receives a warning for each member that is unreachable when the request is sent. Only a [Client] calls it.
+	// Progress receives a warning for each member that is unreachable when the request is sent.
 	Progress ProgressFunc
 }
 
@@ -261,10 +261,7 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 	progress ProgressFunc) (string, error) {
 	failure := newError(ErrRejected, "no member runs pgregent, and Patroni does not carry out rolling restarts")
 	var isUncertain bool
-	for _, m := range leaderFirst(s.Cluster) {
-		if m.RunsPatroni() {
-			continue
-		}
+	for _, m := range c.pgregentRecipients(s.Cluster) {
 		r, err := c.callMember(ctx, m, method, rest.RollingRestartPath, body, memberTimeout)
 		switch {
 		case err != nil:
@@ -375,10 +372,10 @@ func (c *Client) PlanCancelRollingRestart(ctx context.Context) (Plan, error) {
 
 // CancelRollingRestart cancels a rolling restart that is scheduled or in progress, or dismisses a failed one. A member
 // that has begun to shut down completes its step. The error wraps [ErrNothingToCancel] if there is no such rolling restart.
-func (c *Client) CancelRollingRestart(ctx context.Context, o CancelOptions) error {
+func (c *Client) CancelRollingRestart(ctx context.Context, progress ProgressFunc) error {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err == nil {
-		_, err = c.callRollingRestart(ctx, s, http.MethodDelete, nil, false, o.Progress)
+		_, err = c.callRollingRestart(ctx, s, http.MethodDelete, nil, false, progress)
 	}
 	return err
 }

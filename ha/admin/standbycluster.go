@@ -43,12 +43,6 @@ func (o DemoteOptions) standbyClusterSection() map[string]any {
 	return section
 }
 
-// PromoteOptions configures [Client.PromoteCluster].
-type PromoteOptions struct {
-	// Progress receives the leader's state once a second.
-	Progress ProgressFunc
-}
-
 // DemoteCluster converts the cluster into a standby cluster, whose leader replicates from a remote cluster and accepts no
 // writes. It needs the admin role. It returns when the standby leader and the former leader are running.
 //
@@ -77,13 +71,13 @@ func (c *Client) PlanDemoteCluster(ctx context.Context, o DemoteOptions) (Plan, 
 
 // PromoteCluster promotes a standby cluster, and returns when its leader runs as a primary. It does not demote the remote
 // cluster, so both may then accept writes; for a planned change, use [Client.SwapClusters]. The errors correspond to those
-// of [Client.DemoteCluster].
-func (c *Client) PromoteCluster(ctx context.Context, o PromoteOptions) error {
+// of [Client.DemoteCluster]. progress receives the leader's state once a second.
+func (c *Client) PromoteCluster(ctx context.Context, progress ProgressFunc) error {
 	s, err := c.checkRoleChange(ctx, promotion)
 	if err != nil {
 		return err
 	}
-	return c.changeClusterRole(ctx, s, promotion, o.Progress)
+	return c.changeClusterRole(ctx, s, promotion, progress)
 }
 
 // PlanPromoteCluster returns what [Client.PromoteCluster] would do. Its warning is [Status.DescribePromotionLoss].

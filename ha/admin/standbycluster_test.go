@@ -16,7 +16,7 @@ func leaderRole(t *testing.T, client *admin.Client) string {
 	status, err := client.Status(t.Context())
 	require.NoError(t, err)
 	leader, _ := status.Member(status.Leader)
-	return leader.ServerRole
+	return string(leader.ServerRole)
 }
 
 // awaitPrimary waits until the leader has published its role.
@@ -28,7 +28,7 @@ func TestDemoteAndPromoteCluster(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		ctx := t.Context()
 		c.awaitPrimary(t)
-		require.ErrorIs(t, c.client.PromoteCluster(ctx, admin.PromoteOptions{}), admin.ErrRejected)
+		require.ErrorIs(t, c.client.PromoteCluster(ctx, nil), admin.ErrRejected)
 		require.ErrorIs(t, c.client.DemoteCluster(ctx, admin.DemoteOptions{}), admin.ErrInvalid)
 		require.ErrorIs(t, c.client.DemoteCluster(ctx, admin.DemoteOptions{Host: "remote,pg2", Port: 5432}), admin.ErrInvalid)
 
@@ -46,7 +46,7 @@ func TestDemoteAndPromoteCluster(t *testing.T) {
 		plan, err = c.client.PlanPromoteCluster(ctx)
 		require.NoError(t, err)
 		require.Len(t, plan.Warnings, 1)
-		require.NoError(t, c.client.PromoteCluster(ctx, admin.PromoteOptions{}))
+		require.NoError(t, c.client.PromoteCluster(ctx, nil))
 		require.Equal(t, "primary", leaderRole(t, c.client))
 		require.NotContains(t, c.dynamicConfig(t).Values, "standby_cluster")
 	})

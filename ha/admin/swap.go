@@ -37,7 +37,7 @@ func (c *Client) SwapClusters(ctx context.Context, standby *Client, o SwapOption
 	if o.OnDemoted != nil {
 		o.OnDemoted()
 	}
-	if err := standby.PromoteCluster(ctx, PromoteOptions{Progress: o.Progress}); err != nil {
+	if err := standby.PromoteCluster(ctx, o.Progress); err != nil {
 		class := ErrFailed
 		if errors.Is(err, ErrOutcomeUnknown) {
 			class = ErrOutcomeUnknown

@@ -28,9 +28,9 @@ type SwitchoverOptions struct {
 	// AllowDegraded accepts a candidate that would serve worse than the leader; see problemcode.Degrades.
 	AllowDegraded bool
 	// Confirmed, if not nil, is the status that the operator was shown. The switchover is rejected if another request has
-	// been stored since, or another member has become the leader. Only a [Client] checks it.
+	// been stored since, or another member has become the leader.
 	Confirmed *Status
-	// Progress receives the steps of the leader's preparation. Only a [Client] calls it.
+	// Progress receives the steps of the leader's preparation.
 	Progress ProgressFunc
 }
 
@@ -200,12 +200,6 @@ func (s Status) IsNonSyncStandby(member string) bool {
 	return isSynchronous && !record.IsVoter(member)
 }
 
-// CancelOptions configures the cancellation of an operation that concerns the whole cluster.
-type CancelOptions struct {
-	// Progress receives a warning for each member that could not handle the request.
-	Progress ProgressFunc
-}
-
 // PlanCancelSwitchover returns the plan of [Client.CancelSwitchover]. The error wraps [ErrNothingToCancel] if no switchover
 // is scheduled or being prepared.
 func (c *Client) PlanCancelSwitchover(ctx context.Context) (Plan, error) {
@@ -231,8 +225,9 @@ func planCancelSwitchover(s ops.State) (Plan, error) {
 // is none, or if the leader has begun to shut down.
 //
 // It returns the response of the member that canceled the switchover. If no member handles the request and [Config.OpenDCS]
-// is set, it removes the switchover from the DCS itself, and returns an empty message.
-func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message string, err error) {
+// is set, it removes the switchover from the DCS itself, and returns an empty message. progress receives a warning for each
+// member that could not handle the request.
+func (c *Client) CancelSwitchover(ctx context.Context, progress ProgressFunc) (message string, err error) {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return "", err
@@ -242,25 +237,25 @@ func (c *Client) CancelSwitchover(ctx context.Context, o CancelOptions) (message
 	}
 	failure := newError(ErrUnavailable, "no member of cluster %s publishes an api_url", c.Name())
 	var isUncertain bool
-	for _, m := range leaderFirst(s.Cluster) {
+	for _, m := range c.recipients(s.Cluster) {
 		r, err := c.callMember(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
 		switch {
 		case err != nil:
 			failure = err
-			o.Progress.report(unreachableMemberWarning(m, err))
+			progress.report(unreachableMemberWarning(m, err))
 		case r.code == http.StatusOK:
 			return r.text, nil
 		case r.code == http.StatusNotFound:
 			return "", r.errOfClass(markOutcomeUnknownIf(isUncertain, ErrNothingToCancel))
 		default:
 			failure = r.errOfClass(classOfDCSResponse(r))
-			o.Progress.report(Progress{Member: m.Name, Message: failure.Error(), Warning: true, Err: failure})
+			progress.report(Progress{Member: m.Name, Message: failure.Error(), Warning: true, Err: failure})
 		}
 		isUncertain = isUncertain || errors.Is(failure, ErrOutcomeUnknown)
 	}
 	if !c.hasDirectDCSAccess() {
 		return "", markOutcomeUnknownIf(isUncertain, failure)
 	}
-	o.Progress.report(Progress{Message: "Could not find any accessible member of cluster " + c.Name(), Warning: true})
+	progress.report(Progress{Message: "Could not find any accessible member of cluster " + c.Name(), Warning: true})
 	return "", markOutcomeUnknownIf(isUncertain, c.writeFailoverKey(ctx, cluster.Failover{}, s.Failover.Version))
 }

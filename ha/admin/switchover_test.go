@@ -114,7 +114,7 @@ func TestSwitchoverRefusals(t *testing.T) {
 		require.Equal(t, admin.CandidateNotRequested, plan.Candidates[0].Verdict)
 		require.Equal(t, admin.CandidateIneligible, plan.Candidates[1].Verdict)
 
-		require.NoError(t, c.Node("pg1").Pause(t.Context()))
+		require.NoError(t, c.Node("pg1").Admin().Pause(t.Context(), admin.PauseOptions{}))
 		c.WaitFor("the pause", func() bool { return c.Node("pg1").Status().Paused })
 		requireRefusal(admin.SwitchoverOptions{}, admin.ErrInvalid)
 		requireRefusal(admin.SwitchoverOptions{Candidate: "pg2", At: time.Now().Add(time.Hour)}, admin.ErrInvalid)
@@ -143,7 +143,7 @@ func TestSwitchoverToStalledReplicaFails(t *testing.T) {
 
 func TestScheduledSwitchoverIsCanceled(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
-		_, err := c.client.CancelSwitchover(t.Context(), admin.CancelOptions{})
+		_, err := c.client.CancelSwitchover(t.Context(), nil)
 		requireOnlyClass(t, err, admin.ErrNothingToCancel)
 
 		change, err := c.client.Switchover(t.Context(), admin.SwitchoverOptions{At: time.Now().Add(time.Hour)})
@@ -155,7 +155,7 @@ func TestScheduledSwitchoverIsCanceled(t *testing.T) {
 		require.NotNil(t, c.status(t).Switchover)
 
 		c.Kill("pg1") // Another member handles the request.
-		_, err = c.client.CancelSwitchover(t.Context(), admin.CancelOptions{})
+		_, err = c.client.CancelSwitchover(t.Context(), nil)
 		require.NoError(t, err)
 		require.Nil(t, c.status(t).Switchover)
 	})
@@ -199,7 +199,7 @@ func TestFailoverAfterLeaderIsKilled(t *testing.T) {
 
 func TestFailoverWithoutLeaderFollowsItsPlan(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
-		require.NoError(t, c.Node("pg1").PatchConfig(t.Context(), map[string]any{"failover": "manual"}))
+		require.NoError(t, c.Node("pg1").Admin().ChangeConfig(t.Context(), admin.ConfigChange{Patch: map[string]any{"failover": "manual"}}))
 		c.WaitForReplicas()
 		c.Kill("pg1")
 		c.WaitFor("the leader's key to expire", func() bool { return c.status(t).Leader == "" })

@@ -119,21 +119,16 @@ func (c *Client) CancelUpgrade(ctx context.Context) error {
 	return err
 }
 
-// CleanUpOptions configures [Client.CleanUpUpgrade].
-type CleanUpOptions struct {
-	Progress ProgressFunc
-}
-
 // CleanUpUpgrade makes all members remove the files of the old version, which the next upgrade requires. A member that
 // was kept on the old version is cloned. It returns when the running members have done so; only ctx limits the wait. The
 // error wraps [ErrRejected] if there was no upgrade, while it is in progress, and while the cluster has no leader.
-func (c *Client) CleanUpUpgrade(ctx context.Context, o CleanUpOptions) error {
+func (c *Client) CleanUpUpgrade(ctx context.Context, progress ProgressFunc) error {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	if _, err := c.requestUpgrade(ctx, http.MethodPost, api.UpgradeRequest{Cleanup: true}); err != nil {
 		return err
 	}
-	return ops.AwaitUpgradeCleanup(ctx, opsCluster{c}, o.Progress.reportStep)
+	return ops.AwaitUpgradeCleanup(ctx, opsCluster{c}, progress.reportStep)
 }
 
 // PlanCleanUpUpgrade returns what [Client.CleanUpUpgrade] would do.
@@ -225,7 +220,7 @@ func (c *Client) requestUpgrade(ctx context.Context, method string, request any)
 	if err != nil {
 		return "", err
 	}
-	members := withoutPatroni(leaderFirst(s.Cluster))
+	members := c.pgregentRecipients(s.Cluster)
 	if len(members) == 0 {
 		return "", newError(ErrRejected, "no member runs pgregent; members that run Patroni cannot take part in the upgrade")
 	}

@@ -54,7 +54,7 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 		cleanup, err := c.client.PlanCleanUpUpgrade(ctx)
 		require.NoError(t, err)
 		require.Len(t, cleanup.Steps, 3)
-		require.NoError(t, c.client.CleanUpUpgrade(ctx, admin.CleanUpOptions{}))
+		require.NoError(t, c.client.CleanUpUpgrade(ctx, nil))
 		cleanup, err = c.client.PlanCleanUpUpgrade(ctx)
 		require.NoError(t, err)
 		require.Empty(t, cleanup.Steps)
@@ -64,9 +64,9 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 func TestUpgradeRefusals(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		ctx := upgradeContext(t)
-		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, admin.CleanUpOptions{}), admin.ErrRejected)
+		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, nil), admin.ErrRejected)
 		c.awaitUpgradePlan(ctx, admin.UpgradeOptions{To: 18})
-		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, admin.CleanUpOptions{}), admin.ErrRejected, "a dry run leaves no files")
+		require.ErrorIs(t, c.client.CleanUpUpgrade(ctx, nil), admin.ErrRejected, "a dry run leaves no files")
 		for _, refused := range []struct {
 			options admin.UpgradeOptions
 			class   error

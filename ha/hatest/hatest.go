@@ -39,6 +39,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
@@ -276,7 +277,7 @@ func (c *Cluster) setPartitioned(m *member, partitioned bool) {
 func (c *Cluster) Switchover(candidate string) string {
 	c.t.Helper()
 	node := c.Node(c.WaitForLeader())
-	if _, err := node.Switchover(c.t.Context(), ha.SwitchoverOptions{Candidate: candidate}); err != nil {
+	if _, err := node.Admin().Switchover(c.t.Context(), admin.SwitchoverOptions{Candidate: candidate}); err != nil {
 		c.t.Fatalf("hatest: %v", err)
 	}
 	return c.WaitForLeader()

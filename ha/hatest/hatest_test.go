@@ -64,7 +64,7 @@ func TestKill(t *testing.T) {
 
 		c.Revive("pg1")
 		c.WaitForReplicas()
-		require.Equal(t, ha.RoleReplica, c.Node("pg1").Status().Role)
+		require.Equal(t, callbacks.RoleReplica, c.Node("pg1").Status().Role)
 	})
 }
 
@@ -72,28 +72,26 @@ func TestRollingRestart(t *testing.T) {
 	inEachMode(t, func(t *testing.T, c *hatest.Cluster, _ *recorder) {
 		c.WaitForReplicas()
 		ctx, node := t.Context(), c.Node("pg2")
-		require.ErrorIs(t, node.CancelRollingRestart(ctx), ha.ErrRejected)
-		_, err := node.StartRollingRestart(ctx, ha.RollingRestartOptions{At: time.Now().Add(-time.Second)})
-		require.ErrorIs(t, err, ha.ErrInvalid)
+		require.ErrorIs(t, node.Admin().CancelRollingRestart(ctx, nil), admin.ErrRejected)
+		_, err := node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(-time.Second)})
+		require.ErrorIs(t, err, admin.ErrInvalid)
 
-		r, err := node.StartRollingRestart(ctx, ha.RollingRestartOptions{At: time.Now().Add(time.Hour)})
+		r, err := node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
 		require.Equal(t, admin.RollingRestartScheduled, r.State)
-		_, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
-		require.ErrorIs(t, err, ha.ErrRejected)
-		require.NoError(t, node.CancelRollingRestart(ctx))
+		_, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{})
+		require.ErrorIs(t, err, admin.ErrRejected)
+		require.NoError(t, node.Admin().CancelRollingRestart(ctx, nil))
 
 		time.Sleep(time.Minute) //nolint:forbidigo // Simulated time, in which the member keys catch up.
-		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{DryRun: true})
+		r, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{DryRun: true})
 		require.NoError(t, err)
 		require.Equal(t, []admin.RestartStep{{Member: "pg2", Method: admin.RestartStandby}, {Member: "pg3", Method: admin.RestartStandby},
 			{Member: "pg1", Method: admin.RestartBySwitchover}}, r.Remaining)
 
-		r, err = node.StartRollingRestart(ctx, ha.RollingRestartOptions{})
-		for err == nil && r.State == admin.RollingRestartRunning {
-			time.Sleep(time.Second) //nolint:forbidigo // Simulated time.
-			r, err = node.RollingRestartStatus(ctx)
-		}
+		r, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{})
+		require.NoError(t, err)
+		r, err = node.Admin().WaitForRollingRestart(ctx, r, nil)
 		require.NoError(t, err)
 		require.Equal(t, admin.RollingRestartDone, r.State, r.Error)
 		require.Equal(t, []string{"pg2", "pg3", "pg1"}, r.Restarted)
@@ -110,7 +108,7 @@ func TestPartition(t *testing.T) {
 
 		c.Heal("pg1")
 		c.WaitForReplicas()
-		require.Equal(t, ha.RoleReplica, c.Node("pg1").Status().Role)
+		require.Equal(t, callbacks.RoleReplica, c.Node("pg1").Status().Role)
 	})
 }
 
@@ -127,7 +125,7 @@ func TestSwitchover(t *testing.T) {
 func TestShutdownWhileDegraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := hatest.Start(t, hatest.Options{})
-		require.NoError(t, c.Node("pg1").Pause(t.Context()))
+		require.NoError(t, c.Node("pg1").Admin().Pause(t.Context(), admin.PauseOptions{}))
 		c.Kill("pg2")
 		c.Partition("pg3")
 	})

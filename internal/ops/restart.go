@@ -29,37 +29,6 @@ type Restarter interface {
 // ErrRestartScheduledInPause is Patroni's refusal to schedule a restart in maintenance mode.
 var ErrRestartScheduledInPause error = &api.Refusal{Text: "Can't schedule restart in the paused state"}
 
-// RestartOptions is a request for a restart as a Go program states it. Its errors name the public options.
-type RestartOptions struct {
-	At             time.Time
-	IfRole         string
-	IfVersionBelow string
-	IfPending      bool
-	Timeout        time.Duration
-}
-
-// NewRestartRequest validates options for a cluster that may be paused.
-func NewRestartRequest(o RestartOptions, paused bool) (r api.RestartRequest, err error) {
-	invalid := func(format string, args ...any) error {
-		return &api.Refusal{Text: fmt.Sprintf(format, args...), Err: api.ErrInvalid}
-	}
-	r = api.RestartRequest{At: o.At, Role: o.IfRole, Pending: o.IfPending, Timeout: o.Timeout}
-	switch {
-	case !o.At.IsZero() && paused:
-		return r, ErrRestartScheduledInPause
-	case o.IfRole != "" && !IsValidRestartRole(o.IfRole):
-		return r, invalid("IfRole is %q, expected primary, standby_leader or replica", o.IfRole)
-	case o.Timeout < 0:
-		return r, invalid("Timeout is negative")
-	case o.IfVersionBelow == "":
-		return r, nil
-	}
-	if r.Below, err = ParsePostgresVersion(o.IfVersionBelow); err != nil {
-		return r, invalid("%v", err)
-	}
-	return r, nil
-}
-
 // IsValidRestartRole reports whether a restart may be made conditional on the role.
 func IsValidRestartRole(role string) bool {
 	return slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader, cluster.RoleReplica}, role)

@@ -172,9 +172,14 @@ func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text 
 	return c.do(ctx, method, url, body, maxResponseSize)
 }
 
-// RoundTrip sends a request without a body, with the client's credentials, and returns the unread response.
+// RoundTrip sends a request with the client's credentials, and returns the unread response. It takes the body from
+// req.GetBody, so that the caller can repeat the request.
 func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	authenticated, _, err := c.newRequest(req.Context(), req.Method, req.URL.String(), nil)
+	if err == nil && req.GetBody != nil {
+		authenticated.GetBody, authenticated.ContentLength = req.GetBody, req.ContentLength
+		authenticated.Body, err = req.GetBody()
+	}
 	if err != nil {
 		return nil, err
 	}

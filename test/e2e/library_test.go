@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
@@ -184,7 +185,7 @@ func TestLibrary(t *testing.T) {
 	old.exec(t, "create table t(id int)")
 
 	began = time.Now()
-	_, err := old.node.Switchover(t.Context(), ha.SwitchoverOptions{Leader: old.name})
+	_, err := old.node.Admin().Switchover(t.Context(), admin.SwitchoverOptions{Leader: old.name})
 	require.NoError(t, err)
 	rig.Eventually(t, 20*time.Second, "the switchover completes", func() bool {
 		l := leaderOf(nodes)

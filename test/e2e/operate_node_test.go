@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -36,7 +37,7 @@ func (n *libNode) show(t *testing.T, name string) string {
 
 // configure merges a patch into the dynamic configuration.
 func (n *libNode) configure(t *testing.T, patch map[string]any) {
-	err := n.node.PatchConfig(t.Context(), patch)
+	err := n.node.Admin().ChangeConfig(t.Context(), admin.ConfigChange{Patch: patch})
 	require.NoError(t, err)
 }
 

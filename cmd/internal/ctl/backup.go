@@ -270,7 +270,7 @@ func (a *app) announceWait(what string) (done func()) {
 
 func (s *session) testRestore(ctx context.Context) error {
 	a := s.app
-	test, err := s.admin.RunRestoreTest(ctx, admin.RestoreTestOptions{Progress: a.printBackupProgress})
+	test, err := s.admin.RunRestoreTest(ctx, a.printBackupProgress)
 	if err != nil {
 		return err
 	}

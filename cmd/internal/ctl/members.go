@@ -156,9 +156,9 @@ func (s *session) memberUpstreams() []memberUpstream {
 // displayState returns the state that member lists show. For a standby that receives WAL, it tells how.
 func displayState(m admin.Member) string {
 	if m.Role == admin.RoleLeader {
-		return m.State
+		return string(m.State)
 	}
-	return cmp.Or(m.ReplicationState, m.State)
+	return cmp.Or(m.ReplicationState, string(m.State))
 }
 
 // printMembers prints the member table as patronictl does.
@@ -375,9 +375,9 @@ func cellColor(column, text string) color {
 		return bold
 	case column != "State" || text == column:
 		return noColor
-	case text == admin.StateRunning || text == admin.ReplicationStreaming:
+	case text == string(admin.StateRunning) || text == admin.ReplicationStreaming:
 		return green
-	case text == admin.StateStopped || text == admin.StateCrashed || strings.HasSuffix(text, "failed"):
+	case text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow

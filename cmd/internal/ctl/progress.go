@@ -44,7 +44,7 @@ func (s *session) printProgress(ctx context.Context) {
 		}
 	}
 	busy := slices.DeleteFunc(slices.Clone(s.status.Members), func(m admin.Member) bool {
-		return !slices.Contains([]string{admin.StateCreatingReplica, admin.StateInitializing, admin.StateStopped,
+		return !slices.Contains([]admin.State{admin.StateCreatingReplica, admin.StateInitializing, admin.StateStopped,
 			admin.StateCrashed, admin.StateStarting}, m.State)
 	})
 	for _, t := range s.fetchRunningTasks(ctx, busy...) {

@@ -90,7 +90,7 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 				a.restoreCommandLine("--in-place", "--confirm"))
 		}
 	}
-	if err := s.admin.ConfirmRestore(ctx, admin.ConfirmRestoreOptions{ID: plan.ID, Progress: printStep}); err != nil {
+	if err := s.admin.ConfirmRestore(ctx, plan.ID, printStep); err != nil {
 		return err
 	}
 	a.printAndRecordOutcome("The cluster is restored to %s.", plan.Target)

@@ -160,7 +160,7 @@ func (s *session) cancelRollingRestart(ctx context.Context, o actionOptions) err
 		a.printDryRunSteps(plan)
 		return nil
 	}
-	if err := s.admin.CancelRollingRestart(ctx, admin.CancelOptions{Progress: a.printRequestProgress}); err != nil {
+	if err := s.admin.CancelRollingRestart(ctx, a.printRequestProgress); err != nil {
 		return rewordResponseError(err)
 	}
 	a.printAndRecordOutcome("Success: rolling restart canceled")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/admin"
 )
 
@@ -48,9 +49,9 @@ func (s *session) membersWithRole(r roleFlag) []admin.Member {
 		switch r {
 		case "leader":
 		case "primary":
-			matches = matches && m.ServerRole != "standby_leader"
+			matches = matches && m.ServerRole != callbacks.RoleStandbyLeader
 		case "standby-leader":
-			matches = matches && m.ServerRole != "primary" && m.ServerRole != "master"
+			matches = matches && m.ServerRole != callbacks.RolePrimary && m.ServerRole != "master"
 		case "replica", "standby":
 			matches = !matches
 		default:

@@ -70,7 +70,7 @@ func (s *session) promoteCluster(ctx context.Context, o actionOptions) error {
 	if proceed, err := d.confirm(o, plan); !proceed {
 		return err
 	}
-	return d.finish(ctx, s.admin.PromoteCluster(ctx, admin.PromoteOptions{Progress: func(p admin.Progress) { d.printProgress(ctx, p) }}))
+	return d.finish(ctx, s.admin.PromoteCluster(ctx, func(p admin.Progress) { d.printProgress(ctx, p) }))
 }
 
 // switchOverToStandbyCluster demotes this cluster and promotes the standby cluster that a configuration file describes.

@@ -269,7 +269,7 @@ func (s *session) cancelScheduledSwitchover(ctx context.Context, o actionOptions
 		a.printDryRunSteps(plan)
 		return nil
 	}
-	message, err := s.admin.CancelSwitchover(ctx, admin.CancelOptions{Progress: a.printRequestProgress})
+	message, err := s.admin.CancelSwitchover(ctx, a.printRequestProgress)
 	var response *admin.ResponseError
 	switch {
 	case errors.As(err, &response):

@@ -122,7 +122,7 @@ func (s *session) sendUpgradeRequest(ctx context.Context, o upgradeFlags) (err e
 			a.printAndRecordOutcome("The upgrade is canceled. The cluster stays on the old version.")
 		}
 	case o.cleanup:
-		if err = s.admin.CleanUpUpgrade(ctx, admin.CleanUpOptions{Progress: printStep}); err == nil {
+		if err = s.admin.CleanUpUpgrade(ctx, printStep); err == nil {
 			a.printAndRecordOutcome("The files of the old version are removed on all running members.")
 		}
 	case o.revert.Member != "":

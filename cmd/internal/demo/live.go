@@ -112,7 +112,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		} else if end > s.Received && s.Received > 0 {
 			lag = fmt.Sprintf("%d B", end-s.Received)
 		}
-		state := s.State
+		state := string(s.State)
 		if s.ReplicationState != "" {
 			state = s.ReplicationState
 		}
