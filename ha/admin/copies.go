@@ -32,18 +32,18 @@ const (
 type Copy struct {
 	ID          string        `json:"id"`
 	Member      string        `json:"member"`
-	Target      RestoreTarget `json:"target"` // as it was requested
+	Target      backup.Target `json:"target"` // as it was requested
 	RequestedAt time.Time     `json:"requested_at"`
 	// State is "planning", "restoring", "ready", "refused" or "failed".
 	State string `json:"state"`
 	// Progress describes the current step, and Error says why the request was refused or has failed.
 	Progress string `json:"progress,omitempty"`
 	Error    string `json:"error,omitempty"`
-	// Recovery names the backup and the point, and DroppedAt is the time of the commit that [RestoreTarget.BeforeDrop] has
+	// Recovery names the backup and the point, and DroppedAt is the time of the commit that [backup.Target.BeforeDrop] has
 	// found. They are zero until the planning has succeeded.
 	Recovery  backup.Recovery `json:"recovery,omitzero"`
 	DroppedAt time.Time       `json:"dropped_at,omitzero"`
-	// DroppedDatabase is true if [RestoreTarget.BeforeDrop] has turned out to name a database.
+	// DroppedDatabase is true if [backup.Target.BeforeDrop] has turned out to name a database.
 	DroppedDatabase bool `json:"dropped_database,omitempty"`
 	// Position is the end of the last replayed record. LastCommitAt is the time of the last replayed commit, or zero if the
 	// backup already contains that commit.
@@ -56,7 +56,7 @@ type Copy struct {
 }
 
 func newCopy(c api.Copy) Copy {
-	return Copy{ID: c.ID, Member: c.Member, Target: RestoreTarget(c.Request.RestoreTarget), RequestedAt: c.RequestedAt,
+	return Copy{ID: c.ID, Member: c.Member, Target: c.Request.Target, RequestedAt: c.RequestedAt,
 		State: string(c.State), Progress: c.Progress, Error: c.Error, Recovery: c.Recovery, DroppedAt: c.DroppedAt,
 		DroppedDatabase: c.DroppedDatabase, Position: c.Position, LastCommitAt: c.LastCommitAt, ConnString: c.ConnString,
 		ExpiresAt: c.ExpiresAt}
@@ -64,7 +64,7 @@ func newCopy(c api.Copy) Copy {
 
 // CopyOptions configures [Client.CreateCopy].
 type CopyOptions struct {
-	Target RestoreTarget
+	Target backup.Target
 	// Member names the member that runs the copy. By default it is the standby with the most free space, or the leader if
 	// the backup fits only there.
 	Member string
@@ -87,7 +87,7 @@ type CopyOptions struct {
 func (c *Client) CreateCopy(ctx context.Context, o CopyOptions) (Copy, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
-	m, ready, err := c.requestCopy(ctx, api.CopyRequest{RestoreTarget: api.RestoreTarget(o.Target), Keep: o.Keep}, o.Member, o.Progress)
+	m, ready, err := c.requestCopy(ctx, api.CopyRequest{Target: o.Target, Keep: o.Keep}, o.Member, o.Progress)
 	if err == nil && !o.Temporary {
 		err = c.callCopies(ctx, m, http.MethodPatch, "", api.CopyClaim{ID: ready.ID, Keep: o.Keep}, &ready)
 		err = markOutcomeUnknownIf(true, err)
@@ -379,4 +379,19 @@ func (r *copyReporter) report(c api.Copy) {
 		r.reportedAt = time.Now()
 		r.progress.report(Progress{Member: c.Member, Message: c.Progress})
 	}
+}
+
+// resolveRestoreTarget returns the member that has planned the restore of a target, and a recovery whose target has neither a
+// relative time nor a table. If member is empty, it is chosen as for a copy.
+func (c *Client) resolveRestoreTarget(ctx context.Context, t backup.Target, member string, progress ProgressFunc) (string, backup.Recovery, error) {
+	ctx, release := c.withCancelOnClose(ctx)
+	defer release()
+	// The lifetime only matters if this process dies before it has removed the plan.
+	request := api.CopyRequest{Target: t, PlanOnly: true, Keep: memberRestartTimeout}
+	m, plan, err := c.requestCopy(ctx, request, member, progress)
+	if err != nil {
+		return "", backup.Recovery{}, err
+	}
+	_ = c.discardCopyOn(ctx, m, plan.ID) // Otherwise it expires.
+	return m.Name, plan.Recovery, nil
 }

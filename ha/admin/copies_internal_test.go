@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -26,7 +27,7 @@ func TestDumpWithoutDCS(t *testing.T) {
 		if r.URL.Path != api.DumpPath {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_, _ = io.WriteString(w, DumpEnd)
+		_, _ = io.WriteString(w, sqldump.End)
 	}))
 	defer member.Close()
 	c, err := New(Config{Members: []string{member.URL}})

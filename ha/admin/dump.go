@@ -9,9 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
-// DumpEnd is the text with which a complete script of [Client.DumpTables] ends.
-const DumpEnd = api.DumpEnd
-
 // DumpOptions configures [Client.DumpTables].
 type DumpOptions struct {
 	// Copy is the ID of a copy that is ready.

@@ -12,6 +12,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -38,16 +40,23 @@ func (c *observed) clientWith(t *testing.T, change func(*admin.Config)) *admin.C
 	return client
 }
 
+func (c *observed) planMembers(t *testing.T, plan admin.ConfigPlan, o inspect.ConfigPlanOptions) []inspect.MemberConfigPlan {
+	status, err := c.client.Status(t.Context())
+	require.NoError(t, err)
+	return inspect.PlanMembers(t.Context(), status.Members, plan, o)
+}
+
 func TestChangeConfigDoesWhatItsPlanSays(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		before := c.dynamicConfig(t)
 		change := admin.ConfigChange{Patch: parameters(map[string]any{"max_connections": 200, "work_mem": "8MB"})}
-		plan, err := c.client.PlanConfigChange(t.Context(), change, admin.ConfigPlanOptions{})
+		plan, err := c.client.PlanConfigChange(t.Context(), change)
 		require.NoError(t, err)
 		require.Len(t, plan.Steps, 1)
 		require.Len(t, plan.Diff, 2)
-		require.Len(t, plan.Members, 3)
-		for _, m := range plan.Members {
+		members := c.planMembers(t, plan, inspect.ConfigPlanOptions{})
+		require.Len(t, members, 3)
+		for _, m := range members {
 			require.True(t, m.NeedsRestart, m.Member)
 		}
 		require.Equal(t, before, c.dynamicConfig(t), "a plan changes nothing")
@@ -56,7 +65,7 @@ func TestChangeConfigDoesWhatItsPlanSays(t *testing.T) {
 		after := c.dynamicConfig(t)
 		require.Equal(t, plan.Diff, dynconfig.Diff(before.Values, after.Values))
 
-		plan, err = c.client.PlanConfigChange(t.Context(), change, admin.ConfigPlanOptions{})
+		plan, err = c.client.PlanConfigChange(t.Context(), change)
 		require.NoError(t, err)
 		require.Empty(t, plan.Steps)
 		require.NoError(t, c.client.ChangeConfig(t.Context(), change))
@@ -71,7 +80,9 @@ func TestConfigPlanUsesLocalSettingsAndServers(t *testing.T) {
 	observeBothWays(t, func(t *testing.T, c *observed) {
 		errDown := errors.New("down")
 		change := admin.ConfigChange{Patch: parameters(map[string]any{"shared_buffers": "1GB"})}
-		plan, err := c.client.PlanConfigChange(t.Context(), change, admin.ConfigPlanOptions{
+		plan, err := c.client.PlanConfigChange(t.Context(), change)
+		require.NoError(t, err)
+		o := inspect.ConfigPlanOptions{
 			LocalSettings: map[string]postgres.Settings{"pg1": {Parameters: map[string]string{"shared_buffers": "2GB", "ssl": "on"}}},
 			Query: func(_ context.Context, m admin.Member, _ string) ([][]string, error) {
 				if m.Name == "pg3" {
@@ -79,19 +90,20 @@ func TestConfigPlanUsesLocalSettingsAndServers(t *testing.T) {
 				}
 				return [][]string{{"shared_buffers", "16384", "8kB", "integer", "postmaster", "false"}}, nil
 			},
-		})
-		require.NoError(t, err)
-		require.Equal(t, []string{"the change of shared_buffers has no effect on pg1: overridden by this member's configuration " +
-			"file, which sets it to 2GB"}, plan.Warnings)
-		for i, effect := range []admin.SettingEffect{admin.EffectNone, admin.EffectRestart, admin.EffectReload} {
-			require.Len(t, plan.Members[i].Changes, 1)
-			require.Equal(t, effect, plan.Members[i].Changes[0].Effect, plan.Members[i].Member)
 		}
-		require.ErrorIs(t, plan.Members[2].QueryErr, errDown)
+		members := c.planMembers(t, plan, o)
+		require.Empty(t, plan.Warnings)
+		require.Equal(t, []string{"the change of shared_buffers has no effect on pg1: overridden by this member's configuration " +
+			"file, which sets it to 2GB"}, inspect.LocalOverrideWarnings(plan, o.LocalSettings))
+		for i, effect := range []pgsettings.Effect{pgsettings.EffectNone, pgsettings.EffectRestart, pgsettings.EffectReload} {
+			require.Len(t, members[i].Changes, 1)
+			require.Equal(t, effect, members[i].Changes[0].Effect, members[i].Member)
+		}
+		require.ErrorIs(t, members[2].QueryErr, errDown)
 
-		plan, err = c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: map[string]any{"ttl": 40}}, admin.ConfigPlanOptions{})
+		plan, err = c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: map[string]any{"ttl": 40}})
 		require.NoError(t, err)
-		require.Equal(t, admin.EffectNextHACycle, plan.Members[0].Changes[0].Effect)
+		require.Equal(t, pgsettings.EffectNextHACycle, c.planMembers(t, plan, inspect.ConfigPlanOptions{})[0].Changes[0].Effect)
 	})
 }
 
@@ -107,7 +119,7 @@ func TestInvalidConfigChanges(t *testing.T) {
 			"not JSON":            {Patch: map[string]any{"ttl": make(chan int)}},
 			"redacted value":      {Replace: parameters(map[string]any{"archive_command": "<redacted>"})},
 		} {
-			_, err := c.client.PlanConfigChange(t.Context(), change, admin.ConfigPlanOptions{})
+			_, err := c.client.PlanConfigChange(t.Context(), change)
 			require.ErrorIs(t, err, admin.ErrInvalid, name)
 			require.ErrorIs(t, c.client.ChangeConfig(t.Context(), change), admin.ErrInvalid, name)
 		}

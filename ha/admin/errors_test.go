@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
@@ -20,7 +21,7 @@ func TestInvalidArguments(t *testing.T) {
 		require.NoError(t, err)
 		other := c.newClient(t, func(config *admin.Config) { config.Cluster, config.OpenDCS = "other", nil })
 		for _, err := range []error{
-			onlyError(c.client.WaitForRollingRestart(ctx, admin.RollingRestart{}, nil)),
+			onlyError(c.client.WaitForRollingRestart(ctx, operation.RollingRestart{}, nil)),
 			onlyError(c.client.WaitForRollingRestart(ctx, dryRun, nil)),
 			onlyError(c.client.PlanSwapClusters(ctx, nil, admin.SwapOptions{})),
 			c.client.SwapClusters(ctx, nil, admin.SwapOptions{}),
@@ -38,7 +39,7 @@ func TestPlanWarnsOfReplacedParameter(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
 		warnings := func(value any) []string {
 			patch := map[string]any{"postgresql": map[string]any{"parameters": map[string]any{"max_connections": value}}}
-			plan, err := c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: patch}, admin.ConfigPlanOptions{})
+			plan, err := c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: patch})
 			require.NoError(t, err)
 			return plan.Warnings
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -126,11 +127,9 @@ func TestStatus(t *testing.T) {
 		require.Equal(t, "pg2", replica.Upstream)
 		require.Len(t, status.History, 1)
 		require.Equal(t, "pg2", status.History[0].NewLeader)
-		require.Len(t, status.Operations, 1)
-		require.Equal(t, admin.KindRollingRestart, status.Operations[0].Kind)
-		require.True(t, status.Operations[0].Active)
+		require.Equal(t, operation.StateScheduled, status.RollingRestart.State)
 
-		transitions, err := c.client.Transitions(t.Context(), leader)
+		transitions, err := inspect.Transitions(t.Context(), c.config, leader)
 		require.NoError(t, err)
 		require.Equal(t, "switchover", transitions[len(transitions)-1].Kind)
 

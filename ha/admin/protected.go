@@ -49,14 +49,6 @@ type ProtectedConfigChange struct {
 	Progress   ProgressFunc
 }
 
-// ProtectedConfigPlan is the result of [Client.PlanProtectedConfigChange]. Its warnings name the settings that a member
-// overrides.
-type ProtectedConfigPlan struct {
-	Plan
-	// Diff has a line of the form "path: old -> new" for each changed setting, sorted by path. Secrets are redacted.
-	Diff []string
-}
-
 // ProtectedConfig reads the protected settings from a member, preferably the leader. It needs the admin role.
 func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
 	s, err := c.readStateUnlessMoved(ctx)
@@ -70,14 +62,15 @@ func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
 	return ProtectedConfig{Values: protectedValues(view.PostgreSQL, view.CertificateNames), Generation: view.Generation}, nil
 }
 
-// PlanProtectedConfigChange returns what [Client.ChangeProtectedConfig] would do. A member checks the change.
-func (c *Client) PlanProtectedConfigChange(ctx context.Context, change ProtectedConfigChange) (ProtectedConfigPlan, error) {
+// PlanProtectedConfigChange returns what [Client.ChangeProtectedConfig] would do. A member checks the change. The warnings
+// name the settings that a member overrides.
+func (c *Client) PlanProtectedConfigChange(ctx context.Context, change ProtectedConfigChange) (ConfigPlan, error) {
 	s, before, edit, err := c.prepareProtectedEdit(ctx, change)
 	if err != nil {
-		return ProtectedConfigPlan{}, err
+		return ConfigPlan{}, err
 	}
-	plan := ProtectedConfigPlan{Diff: dynconfig.Diff(protectedValues(before.PostgreSQL, before.CertificateNames),
-		protectedValues(edit.PostgreSQL, edit.CertificateNames))}
+	plan := newConfigPlan(protectedValues(before.PostgreSQL, before.CertificateNames),
+		protectedValues(edit.PostgreSQL, edit.CertificateNames))
 	edit.DryRun = true
 	if _, err := c.editProtected(ctx, s, edit, nil); err != nil || len(plan.Diff) == 0 {
 		return plan, err

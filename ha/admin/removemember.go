@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -12,14 +13,6 @@ type RemoveMemberOptions struct {
 	ConfirmedSteps []string
 	// Progress receives the steps that take time, such as the wait for the member's key to expire.
 	Progress ProgressFunc
-}
-
-// RemoveMemberResult says what the cluster still has of a member that was removed.
-type RemoveMemberResult struct {
-	// PermanentSlot names the member's replication slot if that is kept, because the setting slots lists it.
-	PermanentSlot string
-	// Synchronous reports whether the member still counts as a synchronous standby, until the leader has replaced it.
-	Synchronous bool
 }
 
 // PlanRemoveMember returns the plan of [Client.RemoveMember]. If the member has just stopped, it waits for up to twice the
@@ -41,15 +34,14 @@ func (c *Client) PlanRemoveMember(ctx context.Context, name string, o RemoveMemb
 //
 // It needs [Config.OpenDCS]. In a cluster with the embedded DCS it changes nothing, and the error wraps [ErrRejected],
 // because the member would keep its vote. Run `pgregent member remove` on a data member there.
-func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (RemoveMemberResult, error) {
+func (c *Client) RemoveMember(ctx context.Context, name string, o RemoveMemberOptions) (operation.RemoveMemberResult, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	removal, err := c.newMemberRemoval(ctx, name, o)
 	if err != nil {
-		return RemoveMemberResult{}, err
+		return operation.RemoveMemberResult{}, err
 	}
-	result, err := removal.Run(ctx)
-	return RemoveMemberResult(result), err
+	return removal.Run(ctx)
 }
 
 func (c *Client) newMemberRemoval(ctx context.Context, name string, o RemoveMemberOptions) (ops.MemberRemoval, error) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
@@ -72,7 +73,7 @@ func TestRollingRestartFollowsItsPlan(t *testing.T) {
 		plan, err := c.client.PlanRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.NoError(t, err)
 		require.Len(t, plan.Steps, 3)
-		require.Equal(t, admin.RollingRestartNone, c.status(t).RollingRestart.State)
+		require.Empty(t, c.status(t).RollingRestart.State)
 
 		started, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.NoError(t, err)
@@ -113,7 +114,7 @@ func TestRollingRestartIsCanceled(t *testing.T) {
 		require.NoError(t, c.client.CancelRollingRestart(ctx, nil))
 		ended, err := c.client.WaitForRollingRestart(ctx, scheduled, nil)
 		requireOnlyClass(t, err, admin.ErrFailed)
-		require.Equal(t, admin.RollingRestartCanceled, ended.State)
+		require.Equal(t, operation.StateCanceled, ended.State)
 	})
 }
 
@@ -169,7 +170,7 @@ func TestWaitReportsRestartsThatItHasMissed(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
 		started, err := c.client.StartRollingRestart(t.Context(), admin.RollingRestartOptions{})
 		require.NoError(t, err)
-		c.WaitFor("the rolling restart", func() bool { return c.status(t).RollingRestart.State == admin.RollingRestartDone })
+		c.WaitFor("the rolling restart", func() bool { return c.status(t).RollingRestart.State == operation.StateDone })
 		var reported []string
 		ended, err := c.client.WaitForRollingRestart(t.Context(), started, func(p admin.Progress) { reported = append(reported, p.Member) })
 		require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -19,43 +20,18 @@ const restoreRequestTimeout = time.Hour
 
 // InPlaceOptions configures [Client.StageRestore].
 type InPlaceOptions struct {
-	Target RestoreTarget
+	Target backup.Target
 	// Undo selects the end of the branch that the latest restore in place has abandoned. Target must then be zero.
 	Undo     bool
 	Progress ProgressFunc
 }
 
-// InPlacePlan describes a restore in place, and what it costs.
-type InPlacePlan struct {
-	// ID identifies the restore for [Client.ConfirmRestore]. It is empty if the restore has not been requested.
-	ID string `json:"id,omitempty"`
-	// Target describes the point to which the cluster returns, for people.
-	Target string `json:"target"`
-	// Recovery names the backup. Each member needs free space of its Size.
-	Recovery backup.Recovery `json:"recovery"`
-	// DiscardedCommits counts the commits that the restore discards, from FirstDiscardedAt to LastDiscardedAt. Any later commit
-	// is discarded too.
-	// The count includes pgregent's own commits, such as those that set passwords or mark the WAL.
-	DiscardedCommits int64     `json:"discarded_commits"`
-	FirstDiscardedAt time.Time `json:"first_discarded_at,omitzero"`
-	LastDiscardedAt  time.Time `json:"last_discarded_at,omitzero"`
-	// Warnings name the slots and replication clients that the restore breaks, and the members that do not take part.
-	// They include [backup.Recovery.Warning].
-	Warnings []string `json:"warnings,omitempty"`
-	// WithheldSlots names the permanent logical slots. After the restore, each is created again only once its definition has
-	// the confirmed_restore that the problem slot_withheld names.
-	WithheldSlots []string `json:"withheld_slots,omitempty"`
-	// ConnString is a libpq connection string of the leader's read-only copy, without a user or a password. The roles and
-	// passwords are those of the target. It is empty until the copy is staged.
-	ConnString string `json:"conn_string,omitempty"`
-}
-
 // PlanRestore returns what a restore in place would discard. It needs the admin role. The leader archives its WAL, and nothing
 // else changes. The error wraps [ErrRejected] if the target cannot be restored or the state of the cluster does not allow it.
-func (c *Client) PlanRestore(ctx context.Context, o InPlaceOptions) (InPlacePlan, error) {
+func (c *Client) PlanRestore(ctx context.Context, o InPlaceOptions) (operation.RestorePlan, error) {
 	q, err := c.restoreRequest(ctx, o)
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	q.DryRun = true
 	return c.requestRestore(ctx, q)
@@ -66,43 +42,43 @@ func (c *Client) PlanRestore(ctx context.Context, o InPlaceOptions) (InPlacePlan
 // [Client.CancelRestore]. It needs the admin role, and only ctx limits the wait.
 //
 // The errors are those of [Client.PlanRestore]. The error wraps [ErrFailed] if the leader's copy fails or the leader changes.
-func (c *Client) StageRestore(ctx context.Context, o InPlaceOptions) (InPlacePlan, error) {
+func (c *Client) StageRestore(ctx context.Context, o InPlaceOptions) (operation.RestorePlan, error) {
 	q, err := c.restoreRequest(ctx, o)
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	accepted, err := c.requestRestore(ctx, q)
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	return c.awaitStagedRestore(ctx, accepted.ID, o.Progress)
 }
 
 // AwaitStagedRestore continues an interrupted [Client.StageRestore]. The error wraps [ErrRejected] unless a restore is being
 // staged or awaits its confirmation.
-func (c *Client) AwaitStagedRestore(ctx context.Context, progress ProgressFunc) (InPlacePlan, error) {
+func (c *Client) AwaitStagedRestore(ctx context.Context, progress ProgressFunc) (operation.RestorePlan, error) {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	if s.Restore.State != cluster.RestoreStaging {
-		return InPlacePlan{}, newError(ErrRejected, "no restore in place awaits a confirmation")
+		return operation.RestorePlan{}, newError(ErrRejected, "no restore in place awaits a confirmation")
 	}
 	return c.awaitStagedRestore(ctx, s.Restore.ID, progress)
 }
 
-func (c *Client) awaitStagedRestore(ctx context.Context, id string, progress ProgressFunc) (InPlacePlan, error) {
+func (c *Client) awaitStagedRestore(ctx context.Context, id string, progress ProgressFunc) (operation.RestorePlan, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	s, err := ops.AwaitRestore(ctx, opsCluster{c}, id, progress.reportStep, ops.IsRestoreStaged)
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	// Safety: the DCS can be forged, so what the operator confirms or connects to must come from the leader. It refuses an ID
 	// that is not in the protected settings.
 	plan, err := c.requestRestore(ctx, api.RestoreRequest{Confirm: id, DryRun: true})
 	if err != nil {
-		return InPlacePlan{}, err
+		return operation.RestorePlan{}, err
 	}
 	included := ops.MembersWithCopies(s.Cluster)
 	for _, m := range s.Members {
@@ -148,11 +124,11 @@ func (s Status) DescribeRestore() string { return ops.DescribeRestore(s.opsState
 
 // restoreRequest returns the request for o, whose target has neither a relative time nor a table.
 func (c *Client) restoreRequest(ctx context.Context, o InPlaceOptions) (api.RestoreRequest, error) {
-	q := api.RestoreRequest{Target: o.Target.Target, Undo: o.Undo}
-	if err := o.Target.Validate(); err != nil {
+	q := api.RestoreRequest{Target: o.Target, Undo: o.Undo}
+	if err := api.ValidateTarget(o.Target); err != nil {
 		return q, err
 	}
-	if o.Target.Ago != 0 || o.Target.BeforeDrop != "" {
+	if !o.Target.IsResolved() {
 		_, recovery, err := c.resolveRestoreTarget(ctx, o.Target, "", o.Progress)
 		if err != nil {
 			return q, err
@@ -162,7 +138,7 @@ func (c *Client) restoreRequest(ctx context.Context, o InPlaceOptions) (api.Rest
 	return q, q.Validate()
 }
 
-func (c *Client) requestRestore(ctx context.Context, q api.RestoreRequest) (plan InPlacePlan, err error) {
+func (c *Client) requestRestore(ctx context.Context, q api.RestoreRequest) (plan operation.RestorePlan, err error) {
 	s, err := c.readStateUnlessMoved(ctx)
 	if err != nil {
 		return plan, err

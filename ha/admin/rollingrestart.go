@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/ops"
@@ -47,86 +47,16 @@ func (o RollingRestartOptions) body() map[string]any {
 	return body
 }
 
-// RollingRestartState is the state of a rolling restart.
-type RollingRestartState string
-
-// States of a rolling restart.
-const (
-	RollingRestartNone      RollingRestartState = ""        // none has been requested
-	RollingRestartPlanned   RollingRestartState = "planned" // the result of a dry run
-	RollingRestartScheduled RollingRestartState = "scheduled"
-	RollingRestartRunning   RollingRestartState = "running"
-	RollingRestartDone      RollingRestartState = "done"
-	RollingRestartFailed    RollingRestartState = "failed"
-	RollingRestartCanceled  RollingRestartState = "canceled"
-)
-
-// RestartMethod is how a rolling restart restarts a member.
-type RestartMethod string
-
-// Restart methods.
-const (
-	RestartStandby      RestartMethod = "standby"    // a member other than the leader is restarted
-	RestartBySwitchover RestartMethod = "switchover" // the leader hands over and starts again as a standby
-	RestartInPlace      RestartMethod = "in_place"   // the leader is restarted and remains the leader
-)
-
-// RestartStep is the restart of one member in a rolling restart.
-type RestartStep struct {
-	Member string
-	Method RestartMethod
-}
-
-// RollingRestart describes a rolling restart at one point in time.
-type RollingRestart struct {
-	ID          string // distinguishes it from the cluster's other rolling restarts
-	State       RollingRestartState
-	Error       string // why it failed
-	RequestedAt time.Time
-	ScheduledAt time.Time // zero if it was not scheduled
-	Restarted   []string  // the members that have been restarted, in order
-	// Current is the step in progress. It is zero between two steps.
-	Current RestartStep
-	// Remaining lists the steps after Current. They change if the leader or the pending settings do.
-	Remaining []RestartStep
-}
-
-func newRollingRestart(s api.RollingRestartStatus) RollingRestart {
-	r := RollingRestart{ID: s.ID, State: RollingRestartState(s.State), Error: s.Error, RequestedAt: s.RequestedAt,
-		ScheduledAt: s.ScheduledAt, Restarted: s.Restarted,
-		Current: RestartStep{Member: s.Current.Member, Method: RestartMethod(s.Current.Method)}}
-	for _, step := range s.Remaining {
-		r.Remaining = append(r.Remaining, RestartStep{Member: step.Member, Method: RestartMethod(step.Method)})
-	}
-	return r
-}
-
-// DescribeActivity describes what a running rolling restart is doing, such as "restarting pg2".
-func (r RollingRestart) DescribeActivity() string {
-	switch r.Current.Method {
-	case "":
-		return "waiting until all members are in sync"
-	case RestartBySwitchover:
-		return "switching over from " + r.Current.Member
-	}
-	return "restarting " + r.Current.Member
-}
-
-// DescribeRestarted lists the members that have been restarted, such as "restarted: pg2, pg3".
-func (r RollingRestart) DescribeRestarted() string {
-	return "restarted: " + cmp.Or(strings.Join(r.Restarted, ", "), "none")
-}
-
 // latestRollingRestart returns the current rolling restart, or the outcome of the last one.
-func latestRollingRestart(s ops.State) RollingRestart {
-	return newRollingRestart(api.NewRollingRestartStatus(s.Cluster, s.RollingRestart))
+func latestRollingRestart(s ops.State) operation.RollingRestart {
+	return api.NewRollingRestartStatus(s.Cluster, s.RollingRestart)
 }
 
 // RollingRestartPlan is the plan of a rolling restart.
 type RollingRestartPlan struct {
 	Plan
 	// Restarts holds the restarts that Steps describes. Those of a scheduled rolling restart are chosen again when it is due.
-	Restarts []RestartStep
+	Restarts []operation.RestartStep
 }
 
 // PlanRollingRestart returns the plan of [Client.StartRollingRestart]. A member computes it, so the client's credentials need
@@ -141,12 +71,12 @@ func (c *Client) PlanRollingRestart(ctx context.Context, o RollingRestartOptions
 		plan.Warnings = []string{status.Warning}
 	}
 	plan.Warnings = append(plan.Warnings, c.describeRejections(ctx, s)...)
-	plan.Restarts = newRollingRestart(status).Remaining
+	plan.Restarts = status.Remaining
 	interruptions := map[string]interruptionKind{}
 	for _, step := range plan.Restarts {
 		plan.Steps = append(plan.Steps, describeRestartStep(s, step))
 		interruptions[step.Member] = restarted
-		if step.Method == RestartBySwitchover {
+		if step.Method == operation.RestartBySwitchover {
 			interruptions[step.Member] = demoted
 			_, warnings := c.logicalSlotsMissingOnCandidate(ctx, s, cluster.Failover{Leader: step.Member})
 			plan.Warnings = slices.Concat(plan.Warnings, warnings, c.describePendingAlterSystem(ctx, s, step.Member))
@@ -190,11 +120,11 @@ func (c *Client) describeRejections(ctx context.Context, s ops.State) (clauses [
 	return clauses
 }
 
-func describeRestartStep(s ops.State, step RestartStep) string {
+func describeRestartStep(s ops.State, step operation.RestartStep) string {
 	switch {
-	case step.Method == RestartBySwitchover:
+	case step.Method == operation.RestartBySwitchover:
 		return "switch over from " + step.Member + " and restart it as a standby: writes pause for the switchover"
-	case step.Method == RestartInPlace:
+	case step.Method == operation.RestartInPlace:
 		return "restart " + step.Member + " in place: it remains the leader, and accepts no writes meanwhile"
 	case planned.RollingRestartToleratesDisconnected(s.Cluster, step.Member):
 		return "restart the delayed standby " + step.Member + " and wait until it is running"
@@ -209,13 +139,13 @@ func describeRestartStep(s ops.State, step RestartStep) string {
 // The error wraps [ErrRejected] if the cluster is paused, has a Patroni member or a member that is down, or is busy with
 // another planned operation, and if the only synchronous standby would be restarted without AllowDegraded. After a
 // switchover or restart, call [Client.WaitUntilSettled] first.
-func (c *Client) StartRollingRestart(ctx context.Context, o RollingRestartOptions) (RollingRestart, error) {
+func (c *Client) StartRollingRestart(ctx context.Context, o RollingRestartOptions) (operation.RollingRestart, error) {
 	_, status, err := c.postRollingRestart(ctx, o)
-	return newRollingRestart(status), err
+	return status, err
 }
 
 // postRollingRestart returns the state before the request, and the member's response.
-func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions) (s ops.State, status api.RollingRestartStatus, err error) {
+func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions) (s ops.State, status operation.RollingRestart, err error) {
 	if o.Timeout < 0 {
 		return s, status, newError(ErrInvalid, "Timeout is negative")
 	}
@@ -289,8 +219,8 @@ func (c *Client) callRollingRestart(ctx context.Context, s ops.State, method str
 // [ErrOutcomeUnknown] only if it sees no progress for twice that timeout plus 90 seconds, or if it cannot read the DCS at
 // all during the first ten minutes. Neither limit runs before the scheduled time. The error wraps [ErrInvalid] if started
 // is zero or the result of a dry run.
-func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingRestart, progress ProgressFunc) (RollingRestart, error) {
-	if started.ID == "" || started.State == RollingRestartPlanned {
+func (c *Client) WaitForRollingRestart(ctx context.Context, started operation.RollingRestart, progress ProgressFunc) (operation.RollingRestart, error) {
+	if started.ID == "" || started.State == operation.StatePlanned {
 		return started, newError(ErrInvalid, "the rolling restart was not started; pass the result of StartRollingRestart without DryRun")
 	}
 	ctx, release := c.withCancelOnClose(ctx)
@@ -317,20 +247,20 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 					progress.report(Progress{Member: name, Message: "restarted " + name})
 				}
 			}
-			if r.State == RollingRestartDone {
+			if r.State == operation.StateDone {
 				if rejections := c.describeRejections(ctx, s); len(rejections) > 0 {
 					return r, newError(ErrFailed, "the rolling restart has ended (%s), but %s", r.DescribeRestarted(),
 						strings.Join(rejections, "; "))
 				}
 			}
 			if !record.Active() {
-				return r, r.failure()
+				return r, rollingRestartFailure(r)
 			}
 			if record.Version != version {
 				version = record.Version
 				deadline = time.Now().Add(max(0, time.Until(r.ScheduledAt)) + 2*record.Timeout() + leaderChangeTimeout)
 			}
-			if text := r.DescribeActivity(); text != reported && r.State == RollingRestartRunning {
+			if text := r.DescribeActivity(); text != reported && r.State == operation.StateRunning {
 				reported = text
 				reportedMembers[r.Current.Member] = true
 				progress.report(Progress{Member: r.Current.Member, Message: text})
@@ -347,12 +277,12 @@ func (c *Client) WaitForRollingRestart(ctx context.Context, started RollingResta
 	}
 }
 
-// failure returns the error of a rolling restart that has ended, or nil if it was completed.
-func (r RollingRestart) failure() error {
+// rollingRestartFailure returns the error of a rolling restart that has ended, or nil if it was completed.
+func rollingRestartFailure(r operation.RollingRestart) error {
 	switch r.State {
-	case RollingRestartDone:
+	case operation.StateDone:
 		return nil
-	case RollingRestartFailed:
+	case operation.StateFailed:
 		return newError(ErrFailed, "the rolling restart failed (%s): %s", r.DescribeRestarted(), r.Error)
 	}
 	return newError(ErrFailed, "the rolling restart was canceled (%s)", r.DescribeRestarted())

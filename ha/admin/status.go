@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -38,10 +39,8 @@ type Status struct {
 
 	// Switchover is the switchover or failover that has been requested and not yet carried out, or nil.
 	Switchover *PendingSwitchover
-	// Operations holds the latest operation of each kind, whether or not it has ended.
-	Operations []Operation
 	// RollingRestart is the current rolling restart, or the outcome of the last one.
-	RollingRestart RollingRestart
+	RollingRestart operation.RollingRestart
 	// History lists the timeline switches, oldest first.
 	History []TimelineSwitch
 
@@ -112,9 +111,6 @@ func newStatus(name string, s ops.State) Status {
 	}
 	if f := s.Failover; f.Requested() {
 		status.Switchover = &PendingSwitchover{Leader: f.Leader, Candidate: f.Candidate, Site: f.Site, ScheduledAt: f.ScheduledAt}
-	}
-	for _, o := range s.Operations() {
-		status.Operations = append(status.Operations, newOperation(o))
 	}
 	for _, l := range s.History.Lines {
 		status.History = append(status.History,

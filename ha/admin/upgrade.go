@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -39,62 +40,42 @@ func (o UpgradeOptions) request() api.UpgradeRequest {
 	return api.UpgradeRequest{To: o.To, BinDir: o.BinDir, DryRun: o.DryRun, Keep: o.Keep}
 }
 
-// UpgradeResult is the outcome of an upgrade or a dry run.
-type UpgradeResult struct {
-	// PredictedOutage is how long the preflight checks expected the cluster not to accept writes.
-	PredictedOutage time.Duration
-	// Warnings are the consequences that the operator should know, one sentence each.
-	Warnings []string
-	// NotUpgraded names the running members that have failed to follow the leader to the new version. It does not include
-	// [UpgradeOptions.Keep].
-	NotUpgraded []string
-}
-
-// UpgradePlan is the result of [Client.PlanUpgrade].
-type UpgradePlan struct {
-	Plan
-	// PredictedOutage is how long the cluster is expected not to accept writes.
-	PredictedOutage time.Duration
-}
-
 // Upgrade upgrades the whole cluster to a later major version of PostgreSQL with pg_upgrade, and returns when all running
 // members have followed or failed to. It needs the admin role. It outlasts a DCS outage, so only ctx limits the wait.
 //
 // The error wraps [ErrFailed] if the preflight checks or the cutover failed, or the upgrade was canceled. The cluster then
 // stays on the old version, and the result has the warnings so far.
-func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (UpgradeResult, error) {
+func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (operation.UpgradeResult, error) {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	if err := o.Validate(); err != nil {
-		return UpgradeResult{}, err
+		return operation.UpgradeResult{}, err
 	}
 	body, err := c.requestUpgrade(ctx, http.MethodPost, o.request())
 	if err != nil {
-		return UpgradeResult{}, err
+		return operation.UpgradeResult{}, err
 	}
 	var accepted cluster.Upgrade
 	if err := json.Unmarshal([]byte(body), &accepted); err != nil {
-		return UpgradeResult{}, newError(ErrOutcomeUnknown, "the upgrade was accepted, but the response is invalid: %w", err)
+		return operation.UpgradeResult{}, newError(ErrOutcomeUnknown, "the upgrade was accepted, but the response is invalid: %w", err)
 	}
-	result, err := ops.AwaitUpgrade(ctx, opsCluster{c}, accepted.ID, o.Progress.reportStep)
-	return UpgradeResult(result), err
+	return ops.AwaitUpgrade(ctx, opsCluster{c}, accepted.ID, o.Progress.reportStep)
 }
 
 // PlanUpgrade is [Client.Upgrade] with DryRun set: the members run the preflight checks, which can take minutes, while the
 // primary accepts writes. Unlike other plans, it is recorded in the DCS and excludes other operations while it runs. Its
-// warnings include those of [Client.UpgradeImpact].
-func (c *Client) PlanUpgrade(ctx context.Context, o UpgradeOptions) (UpgradePlan, error) {
+// warnings include those of [Client.UpgradeImpact]. For the predicted outage, call Upgrade with DryRun instead.
+func (c *Client) PlanUpgrade(ctx context.Context, o UpgradeOptions) (Plan, error) {
 	o.DryRun = true
 	result, err := c.Upgrade(ctx, o)
 	if err != nil {
-		return UpgradePlan{}, err
+		return Plan{}, err
 	}
 	impact, err := c.UpgradeImpact(ctx)
 	if err != nil {
-		return UpgradePlan{}, err
+		return Plan{}, err
 	}
-	plan := UpgradePlan{PredictedOutage: result.PredictedOutage}
-	plan.Warnings = slices.Concat(impact, result.Warnings)
+	plan := Plan{Warnings: slices.Concat(impact, result.Warnings)}
 	plan.Steps = []string{fmt.Sprintf("stop the primary, upgrade it to PostgreSQL %d, and have the standbys follow", o.To)}
 	if o.Keep != "" {
 		plan.Steps = append(plan.Steps, fmt.Sprintf("keep %s stopped on the old version", o.Keep))

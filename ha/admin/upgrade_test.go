@@ -19,7 +19,7 @@ func upgradeContext(t *testing.T) context.Context {
 }
 
 // awaitUpgradePlan returns the plan of an upgrade once the standbys have published that they stream.
-func (c *observed) awaitUpgradePlan(ctx context.Context, o admin.UpgradeOptions) (plan admin.UpgradePlan) {
+func (c *observed) awaitUpgradePlan(ctx context.Context, o admin.UpgradeOptions) (plan admin.Plan) {
 	c.WaitFor("a dry run passes", func() bool {
 		var err error
 		plan, err = c.client.PlanUpgrade(ctx, o)
@@ -33,14 +33,16 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 		ctx := upgradeContext(t)
 		plan := c.awaitUpgradePlan(ctx, admin.UpgradeOptions{To: 18})
 		require.NotEmpty(t, plan.Steps)
-		require.Positive(t, plan.PredictedOutage)
+		dryRun, dryRunErr := c.client.Upgrade(ctx, admin.UpgradeOptions{To: 18, DryRun: true})
+		require.NoError(t, dryRunErr)
+		require.Positive(t, dryRun.PredictedOutage)
 		before, err := c.client.Status(ctx)
 		require.NoError(t, err)
 
 		var steps []string
 		result, err := c.client.Upgrade(ctx, admin.UpgradeOptions{To: 18, Progress: func(p admin.Progress) { steps = append(steps, p.Message) }})
 		require.NoError(t, err)
-		require.Equal(t, plan.PredictedOutage, result.PredictedOutage)
+		require.Equal(t, dryRun.PredictedOutage, result.PredictedOutage)
 		require.Empty(t, result.NotUpgraded)
 		require.NotEmpty(t, steps)
 		after, err := c.client.Status(ctx)

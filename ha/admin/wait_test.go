@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 )
 
 func TestCloseEndsWaitsAndRequests(t *testing.T) {
@@ -39,7 +40,6 @@ func TestCloseEndsWaitsAndRequests(t *testing.T) {
 
 		for _, err := range []error{
 			c.client.Poll(ctx, status.Members[0])[0].Err,
-			onlyError(c.client.Transitions(ctx, status.Members[0])),
 			onlyError(c.client.Forecaster(ctx, status)),
 		} {
 			requireOnlyClass(t, err, admin.ErrUnavailable)
@@ -62,7 +62,7 @@ func TestWaitUntilSettled(t *testing.T) {
 		require.ErrorContains(t, err, "a rolling restart is in progress")
 
 		require.NoError(t, c.client.WaitUntilSettled(ctx))
-		require.Equal(t, admin.RollingRestartDone, c.status(t).RollingRestart.State)
+		require.Equal(t, operation.StateDone, c.status(t).RollingRestart.State)
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/operation"
 )
 
 // recorder is a callback that records each event as "member role".
@@ -78,7 +79,7 @@ func TestRollingRestart(t *testing.T) {
 
 		r, err := node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{At: time.Now().Add(time.Hour)})
 		require.NoError(t, err)
-		require.Equal(t, admin.RollingRestartScheduled, r.State)
+		require.Equal(t, operation.StateScheduled, r.State)
 		_, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.ErrorIs(t, err, admin.ErrRejected)
 		require.NoError(t, node.Admin().CancelRollingRestart(ctx, nil))
@@ -86,14 +87,14 @@ func TestRollingRestart(t *testing.T) {
 		time.Sleep(time.Minute) //nolint:forbidigo // Simulated time, in which the member keys catch up.
 		r, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{DryRun: true})
 		require.NoError(t, err)
-		require.Equal(t, []admin.RestartStep{{Member: "pg2", Method: admin.RestartStandby}, {Member: "pg3", Method: admin.RestartStandby},
-			{Member: "pg1", Method: admin.RestartBySwitchover}}, r.Remaining)
+		require.Equal(t, []operation.RestartStep{{Member: "pg2", Method: operation.RestartStandby}, {Member: "pg3", Method: operation.RestartStandby},
+			{Member: "pg1", Method: operation.RestartBySwitchover}}, r.Remaining)
 
 		r, err = node.Admin().StartRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.NoError(t, err)
 		r, err = node.Admin().WaitForRollingRestart(ctx, r, nil)
 		require.NoError(t, err)
-		require.Equal(t, admin.RollingRestartDone, r.State, r.Error)
+		require.Equal(t, operation.StateDone, r.State, r.Error)
 		require.Equal(t, []string{"pg2", "pg3", "pg1"}, r.Restarted)
 		require.NotEqual(t, "pg1", c.WaitForLeader())
 	})

@@ -4,9 +4,14 @@ import (
 	"context"
 	"io/fs"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -77,4 +82,22 @@ func (n *Node) HangPast(end <-chan struct{}) {
 func (n *Node) HasCachedEvents() (yes bool) {
 	n.host.Do(func() { yes = n.overviewCache.eventCache.LastReport.Outages != nil && n.overviewCache.hasOverview })
 	return yes
+}
+
+// WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.
+func (n *Node) WhatIf(ctx context.Context, lost ...string) (health.Forecast, error) {
+	var statuses []api.PollResult
+	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
+		snap, err := n.store.Read(ctx)
+		if err != nil {
+			return snap, err
+		}
+		statuses = n.monitor.pollAllMembers(ctx, cluster.FromSnapshot(snap))
+		return snap, nil
+	})
+	if err != nil {
+		return health.Forecast{}, err
+	}
+	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
+	return forecast.WhatIf(snap, statuses, lost...)
 }

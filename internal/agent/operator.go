@@ -5,12 +5,10 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -238,22 +236,4 @@ func (n *Node) Events(since time.Time, newest int) eventlog.Lines {
 // once per second, however many callers there are. The result may be retained but must not be modified.
 func (n *Node) Overview(ctx context.Context) (overview.Overview, error) {
 	return sched.Do(n.host, func() (overview.Overview, error) { return n.overviewCache.get(ctx) })
-}
-
-// WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.
-func (n *Node) WhatIf(ctx context.Context, lost ...string) (health.Forecast, error) {
-	var statuses []api.PollResult
-	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
-		snap, err := n.store.Read(ctx)
-		if err != nil {
-			return snap, err
-		}
-		statuses = n.monitor.pollAllMembers(ctx, cluster.FromSnapshot(snap))
-		return snap, nil
-	})
-	if err != nil {
-		return health.Forecast{}, err
-	}
-	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
-	return forecast.WhatIf(snap, statuses, lost...)
 }

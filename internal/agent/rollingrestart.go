@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
@@ -16,7 +17,7 @@ import (
 )
 
 // StartRollingRestart calls ops.StartRollingRestart with the host's clock.
-func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
+func (n *Node) StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (operation.RollingRestart, error) {
 	return ops.StartRollingRestart(ctx, nonWakingCluster{n}, q, n.host.Date)
 }
 

@@ -52,18 +52,6 @@ func SetPaused(ctx context.Context, c Cluster, paused bool, author string) error
 	return err
 }
 
-// Resume ends a pause unless [CheckResume] refuses that.
-func Resume(ctx context.Context, c Cluster, author string) error {
-	s, err := Read(ctx, c)
-	if err == nil {
-		err = CheckResume(s.Cluster)
-	}
-	if err != nil {
-		return err
-	}
-	return SetPaused(ctx, c, false, author)
-}
-
 // CheckResume refuses to end a pause while a member runs a primary that the initialize key does not describe, as after
 // pg_upgrade was run by hand. Its agent would stop that primary. PATCH /config has no such check, as in Patroni.
 func CheckResume(c cluster.Cluster) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -39,12 +40,6 @@ type RemovalPlan struct {
 	Steps     []string
 
 	remainingVoters int
-}
-
-// RemovalResult says what the cluster still has of a member that was removed.
-type RemovalResult struct {
-	PermanentSlot string // the member's slot, if it is kept because the dynamic configuration lists it
-	Synchronous   bool   // the member is in the sync key until the leader has replaced it
 }
 
 // Plan checks the removal and changes nothing. If the member has just stopped, it waits until its key has expired and
@@ -101,22 +96,22 @@ func (r MemberRemoval) refuse(reason error) error {
 }
 
 // Run checks the removal, carries it out, and waits until the leader has dropped the slot.
-func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
+func (r MemberRemoval) Run(ctx context.Context) (operation.RemoveMemberResult, error) {
 	plan, s, err := r.plan(ctx)
 	if err != nil {
-		return RemovalResult{}, err
+		return operation.RemoveMemberResult{}, err
 	}
 	// A machine that was only joining when the operator confirmed the removal may have become a member since.
 	for _, step := range plan.Steps {
 		if r.Confirmed != nil && !slices.Contains(r.Confirmed, step) {
-			return RemovalResult{}, r.refuse(fmt.Errorf("the cluster has changed, and the removal would now %s; repeat the command", step))
+			return operation.RemoveMemberResult{}, r.refuse(fmt.Errorf("the cluster has changed, and the removal would now %s; repeat the command", step))
 		}
 	}
 	if !plan.Vote && !plan.Admission {
 		return r.dropSlot(ctx, s)
 	}
 	if err := r.removeFromEtcd(ctx, plan); err != nil {
-		return RemovalResult{}, err
+		return operation.RemoveMemberResult{}, err
 	}
 	result, err := r.dropSlotAfterKeyExpiry(ctx, s)
 	if err != nil {
@@ -126,16 +121,16 @@ func (r MemberRemoval) Run(ctx context.Context) (RemovalResult, error) {
 	return result, nil
 }
 
-func (r MemberRemoval) dropSlotAfterKeyExpiry(ctx context.Context, s State) (RemovalResult, error) {
+func (r MemberRemoval) dropSlotAfterKeyExpiry(ctx context.Context, s State) (operation.RemoveMemberResult, error) {
 	s, err := r.awaitMemberKeyExpiry(ctx, s)
 	if err == nil {
 		s, err = r.awaitWALSenderExit(ctx, s)
 	}
 	if err != nil || !r.isMemberKnown(s) {
-		return RemovalResult{}, err
+		return operation.RemoveMemberResult{}, err
 	}
 	if err := r.checkSlotRemovable(ctx, s); err != nil {
-		return RemovalResult{}, r.refuse(err)
+		return operation.RemoveMemberResult{}, r.refuse(err)
 	}
 	return r.dropSlot(ctx, s)
 }
@@ -246,10 +241,10 @@ func (r MemberRemoval) isMemberKnown(s State) bool {
 }
 
 // dropSlot asks the leader to drop the slot, and waits until it has done so and has taken the member off the failsafe list.
-func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, error) {
+func (r MemberRemoval) dropSlot(ctx context.Context, s State) (operation.RemoveMemberResult, error) {
 	if !r.isSlotDropPending(s) {
 		if err := r.requestSlotDrop(ctx, s); err != nil {
-			return RemovalResult{}, err
+			return operation.RemoveMemberResult{}, err
 		}
 	}
 	timeout := leaderActionTimeout + 5*s.Config.LoopWait // Each of the leader's steps takes one HA cycle.
@@ -257,21 +252,21 @@ func (r MemberRemoval) dropSlot(ctx context.Context, s State) (RemovalResult, er
 	for {
 		s, err := Read(ctx, r.Cluster)
 		if err != nil {
-			return RemovalResult{}, &api.Refusal{Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err()),
+			return operation.RemoveMemberResult{}, &api.Refusal{Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err()),
 				Text: fmt.Sprintf("the removal of %s was requested, but its result is unknown: %v", r.Member, err)}
 		}
 		switch _, present := s.Member(r.Member); {
 		case present:
-			return RemovalResult{}, errorAfterPartialChange(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
+			return operation.RemoveMemberResult{}, errorAfterPartialChange(ctx, fmt.Errorf("%s has rejoined the cluster and remains a member", r.Member))
 		case !r.isMemberKnown(s):
 			return r.result(s), nil
 		case r.Host.Now().After(deadline):
-			return RemovalResult{}, &api.Refusal{Err: api.ErrOutcomeUnknown,
+			return operation.RemoveMemberResult{}, &api.Refusal{Err: api.ErrOutcomeUnknown,
 				Text: fmt.Sprintf("the leader has not removed %s after %v, and the request remains pending; "+
 					"check the leader's problems and version with pgregent list --verbose", r.Member, timeout)}
 		}
 		if err := r.Host.Sleep(ctx, operatorPollInterval); err != nil {
-			return RemovalResult{}, errorAfterPartialChange(ctx, err)
+			return operation.RemoveMemberResult{}, errorAfterPartialChange(ctx, err)
 		}
 	}
 }
@@ -300,8 +295,8 @@ func (r MemberRemoval) requestSlotDrop(ctx context.Context, s State) error {
 	return nil
 }
 
-func (r MemberRemoval) result(s State) RemovalResult {
-	result := RemovalResult{Synchronous: s.Sync.IsVoter(r.Member)}
+func (r MemberRemoval) result(s State) operation.RemoveMemberResult {
+	result := operation.RemoveMemberResult{Synchronous: s.Sync.IsVoter(r.Member)}
 	slot := slotname.ForMember(r.Member)
 	if _, isPermanent := s.Config.Slots[slot]; isPermanent {
 		result.PermanentSlot = slot

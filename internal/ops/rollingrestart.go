@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -20,7 +21,7 @@ import (
 // StartRollingRestart checks a request and stores it in the DCS, from where the members carry it out. A dry run is only
 // checked. now returns the wall clock time.
 func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingRestartRequest, now func() time.Time) (
-	status api.RollingRestartStatus, err error) {
+	status operation.RollingRestart, err error) {
 	err = commitRollingRestartChange(ctx, access, func(c cluster.Cluster) (dcs.Txn, error) {
 		r := cluster.RollingRestart{
 			Operation:     cluster.NewOperation(cluster.KindRollingRestart, c.RollingRestart.Key, q.Author, now()),
@@ -39,7 +40,7 @@ func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingResta
 		}
 		status = api.NewRollingRestartStatus(c, r)
 		if q.DryRun {
-			status.State = api.RollingPlanned
+			status.State = operation.StatePlanned
 			return dcs.Txn{}, nil
 		}
 		txn := RollingRestartTxn(r)

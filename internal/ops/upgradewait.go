@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -18,26 +19,19 @@ import (
 // upgradePollInterval is the time between two checks of an upgrade's progress.
 const upgradePollInterval = 250 * time.Millisecond
 
-// UpgradeResult is what an upgrade or its dry run has found. The public type admin.UpgradeResult documents the fields.
-type UpgradeResult struct {
-	PredictedOutage time.Duration
-	Warnings        []string
-	NotUpgraded     []string
-}
-
 // AwaitUpgrade waits until the upgrade with the given ID has ended or ctx is done, and calls progress for each new step. An
 // upgrade that has failed returns its warnings too.
-func AwaitUpgrade(ctx context.Context, c Cluster, id string, progress func(step string)) (UpgradeResult, error) {
+func AwaitUpgrade(ctx context.Context, c Cluster, id string, progress func(step string)) (operation.UpgradeResult, error) {
 	s, err := pollUpgrade(ctx, c, progress, func(s State) bool { return s.Upgrade.ID != id || !s.Upgrade.Active() })
 	if err != nil {
-		return UpgradeResult{}, err
+		return operation.UpgradeResult{}, err
 	}
 	u := s.Upgrade
 	if u.ID != id {
-		return UpgradeResult{}, &api.Refusal{Text: "the record of the upgrade in the DCS was replaced; run `pgregent list`",
+		return operation.UpgradeResult{}, &api.Refusal{Text: "the record of the upgrade in the DCS was replaced; run `pgregent list`",
 			Err: api.ErrOutcomeUnknown}
 	}
-	result := UpgradeResult{PredictedOutage: u.PredictedOutage, Warnings: u.Warnings}
+	result := operation.UpgradeResult{PredictedOutage: u.PredictedOutage, Warnings: u.Warnings}
 	switch u.State {
 	case cluster.UpgradeChecked:
 	case cluster.OperationDone:

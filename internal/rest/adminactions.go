@@ -3,6 +3,7 @@ package rest
 import (
 	"context"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
@@ -15,7 +16,7 @@ type AdminActions interface {
 	CancelRestart() bool
 	// StartRollingRestart stores a request for a rolling restart in the DCS, unless it is a dry run, and returns its
 	// steps. The error is a *Refusal.
-	StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error)
+	StartRollingRestart(ctx context.Context, q api.RollingRestartRequest) (operation.RollingRestart, error)
 	// CancelRollingRestart cancels the active rolling restart, or dismisses a failed one, and reports whether there was
 	// either. The error is a *Refusal.
 	CancelRollingRestart(ctx context.Context) (existed bool, err error)

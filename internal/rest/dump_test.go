@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -22,7 +23,7 @@ func (scriptedDumps) Dump(_ context.Context, r api.DumpRequest, w io.Writer) err
 	_, err := io.WriteString(w, testCatalogs)
 	switch r.ID {
 	case "complete":
-		_, err = io.WriteString(w, api.DumpEnd)
+		_, err = io.WriteString(w, sqldump.End)
 	case "fails later":
 		err = errors.New("pg_dump has failed")
 	}

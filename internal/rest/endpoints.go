@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -218,7 +219,7 @@ func readEndpoints() []Endpoint {
 	}, {
 		Method: "GET", Path: RollingRestartPath, ID: "getRollingRestart", Extension: true, serve: (*API).getRollingRestart,
 		Description: "The progress of the current rolling restart, or the outcome of the last one.",
-		Result:      api.RollingRestartStatus{},
+		Result:      operation.RollingRestart{},
 		Codes:       StatusCodeDescriptions{200: "The rolling restart.", 404: "No rolling restart has been requested.", 502: dcsReadFailed},
 	}, {
 		Method: "GET", Path: "/upgrade", ID: "getUpgrade", Role: RoleRead, Extension: true, serve: (*API).getUpgrade,
@@ -307,7 +308,7 @@ func writeEndpoints() []Endpoint {
 		serve:       (*API).postRollingRestart,
 		Description: "Starts or schedules a restart of all members, one at a time, and returns its steps without waiting for them.",
 		Body:        rollingRestartBody{}, BodyOptional: true,
-		Result: api.RollingRestartStatus{},
+		Result: operation.RollingRestart{},
 		Codes: StatusCodeDescriptions{200: "The plan of a dry run.", 202: "The rolling restart was started or scheduled.",
 			409: "Another operation is in progress.", 412: "The state of the cluster does not allow a rolling restart.",
 			422: invalidSchedule, 503: dcsUnavailable},

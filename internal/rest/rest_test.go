@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -71,8 +72,8 @@ func (n *fakeNode) CancelRestart() bool                      { return n.had && n
 func (n *fakeNode) CancelSwitchover() bool                   { return false }
 func (n *fakeNode) CancelReinitialize() bool                 { return n.had && n.did("cancel reinitialize") == nil }
 
-func (n *fakeNode) StartRollingRestart(_ context.Context, q api.RollingRestartRequest) (api.RollingRestartStatus, error) {
-	return api.RollingRestartStatus{State: string(cluster.OperationRunning)}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
+func (n *fakeNode) StartRollingRestart(_ context.Context, q api.RollingRestartRequest) (operation.RollingRestart, error) {
+	return operation.RollingRestart{State: operation.StateRunning}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
 		q.Pending, q.AllowDegraded, q.Timeout, q.DryRun)
 }
 

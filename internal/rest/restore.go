@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -11,7 +12,7 @@ import (
 
 // InPlace is the service that begins and cancels restores in place. Package backups implements and documents it.
 type InPlace interface {
-	Handle(ctx context.Context, q api.RestoreRequest, author string) (api.RestorePlan, error)
+	Handle(ctx context.Context, q api.RestoreRequest, author string) (operation.RestorePlan, error)
 	Cancel(ctx context.Context, author string) (cluster.Restore, error)
 }
 
@@ -32,7 +33,7 @@ func restoreEndpoints() []Endpoint {
 		Method: "POST", Path: api.RestorePath, ID: "restoreInPlace", Role: RoleAdmin, Extension: true, serve: (*API).postRestore,
 		Description: "On the leader, makes the members stage a restore in place, confirms its cutover, or returns what it would discard.",
 		Body:        api.RestoreRequest{},
-		Result:      api.RestorePlan{},
+		Result:      operation.RestorePlan{},
 		Codes: StatusCodeDescriptions{200: "The result of a dry run.", 202: "The request is in the DCS. GET /restore-in-place shows its progress.",
 			409: "This member is not the leader.", 412: "The target cannot be restored, or the state of the cluster does not allow it.",
 			501: cannotRestore, 503: dcsUnavailable},

@@ -1,13 +1,14 @@
 package backup
 
 import (
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Target is a point in a cluster's history. At most one of Time, LSN, XID and Name is set. If none is, the target is the end
-// of the archive.
+// Target is a point in a cluster's history. At most one of its points is set. If none is, the target is the end of the archive.
 type Target struct {
 	// Time includes the commits up to that time.
 	Time time.Time `json:"time,omitzero"`
@@ -19,7 +20,36 @@ type Target struct {
 	Name string `json:"name,omitempty"`
 	// Timeline selects a branch that the cluster has left. Zero means the cluster's current history.
 	Timeline wal.Timeline `json:"timeline,omitempty"`
+
+	// The remaining fields occur only in a request. A member resolves them to one of the points above, so they are never
+	// set in a [Recovery].
+
+	// Ago selects the time that precedes the request by this much, according to a member's clock.
+	Ago time.Duration `json:"ago_ns,omitempty"`
+	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL, with or without
+	// a schema. Without Database, it may also be the name of a database, and the later drop counts. The search takes about as
+	// long as a restore.
+	BeforeDrop string `json:"before_drop,omitempty"`
+	// Database is the database of BeforeDrop, by default postgres.
+	Database string `json:"database,omitempty"`
 }
+
+// Validate returns an error if the target is invalid in any cluster.
+func (t Target) Validate() error {
+	points := []bool{!t.Time.IsZero(), t.LSN != 0, t.XID != 0, t.Name != "", t.Ago != 0, t.BeforeDrop != ""}
+	switch points = slices.DeleteFunc(points, func(isSet bool) bool { return !isSet }); {
+	case len(points) > 1:
+		return errors.New("set only one of time, lsn, xid, name, ago_ns and before_drop")
+	case t.Ago < 0:
+		return errors.New("ago_ns is negative; a restore cannot go to the future")
+	case t.Database != "" && t.BeforeDrop == "":
+		return errors.New("database requires before_drop")
+	}
+	return nil
+}
+
+// IsResolved reports whether the target has neither Ago nor BeforeDrop. Only such a target can be recovered to.
+func (t Target) IsResolved() bool { return t.Ago == 0 && t.BeforeDrop == "" }
 
 // Branch is a line of descent in the WAL of one system identifier.
 type Branch struct {

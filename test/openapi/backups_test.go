@@ -7,9 +7,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -157,14 +159,14 @@ func (fakeCopies) List(context.Context, string) (api.Copies, error) {
 }
 
 func (fakeCopies) Dump(_ context.Context, _ api.DumpRequest, w io.Writer) error {
-	_, err := io.WriteString(w, api.DumpEnd)
+	_, err := io.WriteString(w, sqldump.End)
 	return err
 }
 
 type fakeInPlace struct{ dcs ops.Cluster }
 
-func (fakeInPlace) Handle(_ context.Context, q api.RestoreRequest, _ string) (api.RestorePlan, error) {
-	return api.RestorePlan{ID: "r1", Recovery: backup.Recovery{Backup: sampleBackup, Target: q.Target}}, q.Validate()
+func (fakeInPlace) Handle(_ context.Context, q api.RestoreRequest, _ string) (operation.RestorePlan, error) {
+	return operation.RestorePlan{ID: "r1", Recovery: backup.Recovery{Backup: sampleBackup, Target: q.Target}}, q.Validate()
 }
 
 // Cancel leaves a record in the DCS for GET /restore-in-place.

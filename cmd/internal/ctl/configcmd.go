@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/format/yaml11"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -204,8 +206,9 @@ func (s *session) dynamicConfigTarget(ctx context.Context) (configTarget, error)
 		command: "edit-config",
 		values:  have.Values,
 		plan: func(after map[string]any) (admin.Plan, []string, error) {
-			plan, err := s.admin.PlanConfigChange(ctx, changeTo(after), admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings()})
-			plan.Warnings = append(plan.Warnings, s.forbiddenSettingWarnings(have.Values, after)...)
+			plan, err := s.admin.PlanConfigChange(ctx, changeTo(after))
+			plan.Warnings = slices.Concat(plan.Warnings, inspect.LocalOverrideWarnings(plan, s.localMemberSettings()),
+				s.forbiddenSettingWarnings(have.Values, after))
 			return plan.Plan, plan.Diff, rewordConfigConflict(err)
 		},
 		apply: func(after map[string]any) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 )
 
 // configCommand returns the config command, which previews changes to the dynamic configuration and generates proxy and
@@ -47,13 +48,14 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 		return err
 	}
 	a.showDiff(FormatYAML(have.Values), FormatYAML(after))
-	plan, err := s.admin.PlanConfigChange(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version},
-		admin.ConfigPlanOptions{LocalSettings: s.localMemberSettings(), Query: s.queryParameters})
+	plan, err := s.admin.PlanConfigChange(ctx, admin.ConfigChange{Replace: after, IfVersion: have.Version})
 	if err != nil {
 		return err
 	}
+	members := inspect.PlanMembers(ctx, s.status.Members, plan,
+		inspect.ConfigPlanOptions{LocalSettings: s.localMemberSettings(), Query: s.queryParameters})
 	warned := map[string]bool{}
-	for _, m := range plan.Members {
+	for _, m := range members {
 		if m.QueryErr != nil {
 			fmt.Fprintf(a.Err, "warning: cannot read the current parameters of %s: %v\n", m.Member, m.QueryErr)
 		}
@@ -72,11 +74,11 @@ func (s *session) printConfigDiff(ctx context.Context, ch configChanges) error {
 			a.printLine("  %s: %s -> %s: %s%s", c.Name, orUnset(c.Old), orUnset(c.New), c.Effect, why)
 		}
 	}
-	a.jsonResult = append([]admin.MemberConfigPlan{}, plan.Members...) // The JSON is a list even without members.
+	a.jsonResult = members
 	return nil
 }
 
-func summarizePlan(p admin.MemberConfigPlan) string {
+func summarizePlan(p inspect.MemberConfigPlan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"

@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 )
 
 func (a *app) historyCommand() *cobra.Command {
@@ -38,33 +37,30 @@ func (a *app) historyCommand() *cobra.Command {
 // printRecentOperations prints the recent operations of all reachable members, oldest first.
 func (s *session) printRecentOperations(ctx context.Context, format string) error {
 	type line struct {
-		member string
-		admin.Transition
+		began time.Time
+		row   []any
 	}
 	var all []line
 	for _, m := range s.status.Members {
-		transitions, err := s.admin.Transitions(ctx, m)
-		if response, ok := errors.AsType[*admin.ResponseError](err); ok {
-			err = fmt.Errorf("status code %d (Patroni members do not record operations)", response.StatusCode)
-		}
+		transitions, err := inspect.Transitions(ctx, s.adminConfig, m)
 		if err != nil {
 			fmt.Fprintf(s.app.Err, "warning: cannot read the operations of %s: %v\n", m.Name, err)
 			continue
 		}
 		for _, o := range transitions {
-			all = append(all, line{m.Name, o})
+			var parts []string
+			for _, p := range o.Phases {
+				parts = append(parts, fmt.Sprintf("%s %.3f", p.Name, time.Duration(p.Took).Seconds()))
+			}
+			all = append(all, line{o.Began, []any{o.Began.UTC().Format("2006-01-02 15:04:05.000"), m.Name, o.Kind,
+				fmt.Sprintf("%.3f", time.Duration(o.Took).Seconds()), strings.Join(parts, ", ")}})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b line) int { return a.Began.Compare(b.Began) })
+	slices.SortStableFunc(all, func(a, b line) int { return a.began.Compare(b.began) })
 	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"},
 		rightAlignedColumns: []string{"Seconds"}}
 	for _, l := range all {
-		var parts []string
-		for _, p := range l.Phases {
-			parts = append(parts, fmt.Sprintf("%s %.3f", p.Name, time.Duration(p.Took).Seconds()))
-		}
-		t.rows = append(t.rows, []any{l.Began.UTC().Format("2006-01-02 15:04:05.000"), l.member, l.Kind,
-			fmt.Sprintf("%.3f", l.Duration.Seconds()), strings.Join(parts, ", ")})
+		t.rows = append(t.rows, l.row)
 	}
 	return t.print(s.app.Out, format, "\t")
 }

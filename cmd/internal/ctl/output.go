@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -96,7 +97,7 @@ type commandOutcome struct {
 	// Copies are the copies that restore has created or listed.
 	Copies []admin.Copy `json:"copies,omitempty"`
 	// Restore is the plan of a restore in place.
-	Restore *admin.InPlacePlan `json:"restore,omitempty"`
+	Restore *operation.RestorePlan `json:"restore,omitempty"`
 	// File is the file to which restore has written tables.
 	File string `json:"file,omitempty"`
 	// Key, Backup and Test are the repository's key that backup enable has generated, and the results of backup's jobs.

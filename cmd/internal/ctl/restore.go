@@ -11,13 +11,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // restoreFlags holds the flags of the restore command.
 type restoreFlags struct {
 	inPlaceFlags
 	restoreTargetFlags
-	target admin.RestoreTarget // the result of parsing them
+	target backup.Target // the result of parsing them
 
 	member string
 	keep   time.Duration

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -57,7 +58,7 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 	printStep := func(p admin.Progress) { a.printLine("%s %s", time.Now().Format(time.TimeOnly), p.Message) }
 	options := admin.InPlaceOptions{Target: o.target, Undo: o.undo, Progress: printStep}
 	planning := admin.Progress{Message: "planning, which waits for the archiver; if that is slow, `pgregent check` shows the cause"}
-	var plan admin.InPlacePlan
+	var plan operation.RestorePlan
 	switch {
 	case o.cancel:
 		if err = s.admin.CancelRestore(ctx); err == nil {
@@ -103,7 +104,7 @@ func (s *session) restoreInPlace(ctx context.Context, o restoreFlags) (err error
 	return nil
 }
 
-func (a *app) printInPlacePlan(p admin.InPlacePlan) {
+func (a *app) printInPlacePlan(p operation.RestorePlan) {
 	a.printLine("Target: %s, from backup %s. Each member needs %d MB for its copy.", p.Target, p.Recovery.Backup.Label,
 		p.Recovery.Backup.Size>>20)
 	switch p.DiscardedCommits {

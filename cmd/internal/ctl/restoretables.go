@@ -163,9 +163,9 @@ func checkDumpIsComplete(script *os.File) error {
 	if err != nil {
 		return err
 	}
-	tail := make([]byte, len(admin.DumpEnd))
-	if _, err := script.ReadAt(tail, info.Size()-int64(len(tail))); err != nil || string(tail) != admin.DumpEnd {
-		return fmt.Errorf("%s is not a complete file of pgregent restore --table: it does not end with %q", script.Name(), admin.DumpEnd)
+	tail := make([]byte, len(sqldump.End))
+	if _, err := script.ReadAt(tail, info.Size()-int64(len(tail))); err != nil || string(tail) != sqldump.End {
+		return fmt.Errorf("%s is not a complete file of pgregent restore --table: it does not end with %q", script.Name(), sqldump.End)
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -53,9 +52,9 @@ func AddRecoveryTargetFlags(f *pflag.FlagSet) func(now time.Time) (backup.Target
 		case 1:
 			t, err := o.parse(now)
 			if t.Ago != 0 {
-				t.Time = now.Add(-t.Ago)
+				t.Time, t.Ago = now.Add(-t.Ago), 0
 			}
-			return t.Target, err
+			return t, err
 		}
 		return backup.Target{}, errors.New("specify at most one of --to, --to-lsn, --to-xid and --to-name")
 	}
@@ -67,7 +66,7 @@ func (o restoreTargetFlags) count() int {
 }
 
 // parse returns the target. A time without a zone is in the zone of now.
-func (o restoreTargetFlags) parse(now time.Time) (t admin.RestoreTarget, err error) {
+func (o restoreTargetFlags) parse(now time.Time) (t backup.Target, err error) {
 	t.Timeline = wal.Timeline(o.timeline)
 	switch {
 	case o.count() != 1:
@@ -148,7 +147,7 @@ func parseRestoreTime(text string, now time.Time) (time.Time, error) {
 func formatPreciseTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.999999 MST") }
 
 // describeRestoreTarget completes "as of".
-func describeRestoreTarget(t admin.RestoreTarget) (text string) {
+func describeRestoreTarget(t backup.Target) (text string) {
 	switch {
 	case !t.Time.IsZero():
 		text = formatPreciseTime(t.Time)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -129,7 +130,7 @@ func (s *session) printRestartStatusNotes() {
 		}
 	}
 	switch r := s.status.RollingRestart; r.State {
-	case admin.RollingRestartRunning:
+	case operation.StateRunning:
 		progress := r.DescribeRestarted()
 		var remaining []string
 		for _, step := range r.Remaining {
@@ -139,9 +140,9 @@ func (s *session) printRestartStatusNotes() {
 			progress += "; remaining: " + strings.Join(remaining, ", ")
 		}
 		a.printTableFootnote(" ", fmt.Sprintf("Rolling restart: %s (%s)", r.DescribeActivity(), progress))
-	case admin.RollingRestartScheduled:
+	case operation.StateScheduled:
 		a.printTableFootnote(" ", "Rolling restart scheduled at: "+cluster.ISOFormat(r.ScheduledAt))
-	case admin.RollingRestartFailed:
+	case operation.StateFailed:
 		a.printTableFootnote(" "+a.colorize(red, "Rolling restart failed:")+" ", fmt.Sprintf("%s (%s)", r.Error, r.DescribeRestarted()))
 		a.printTableFootnote("   Remedy: ", "correct the cause and repeat it, or dismiss it with `pgregent flush "+rollingRestartFlushArg+"`")
 	}

@@ -23,27 +23,28 @@ import (
 // schemaNames holds the names of the schemas that are not named like their Go type, by package and type. Generated
 // clients use these names, so add an entry when a type is renamed.
 var schemaNames = map[string]string{
-	"rest.statusJSON":         "Status",
-	"rest.replicationJSON":    "Replication",
-	"rest.patroniJSON":        "Identity",
-	"rest.ClusterView":        "Cluster",
-	"rest.MemberView":         "Member",
-	"rest.upgradeView":        "UpgradeStatus",
-	"rest.switchoverBody":     "SwitchoverRequest",
-	"rest.failoverBody":       "FailoverRequest",
-	"rest.restartBody":        "RestartRequest",
-	"rest.rollingRestartBody": "RollingRestartRequest",
-	"rest.reinitializeBody":   "ReinitializeRequest",
-	"topology.Snapshot":       "Topology",
-	"topology.Member":         "TopologyMember",
-	"topology.Term":           "TopologyTerm",
-	"protected.View":          "ProtectedSettings",
-	"protected.Edit":          "ProtectedSettingsEdit",
-	"protected.PostgreSQL":    "ProtectedPostgreSQL",
-	"backup.Status":           "BackupStatus",
-	"postgres.Warmth":         "PrewarmResult",
-	"failsaferpc.Request":     "FailsafeRequest",
-	"failsaferpc.Response":    "FailsafeResponse",
+	"rest.statusJSON":          "Status",
+	"rest.replicationJSON":     "Replication",
+	"rest.patroniJSON":         "Identity",
+	"rest.ClusterView":         "Cluster",
+	"rest.MemberView":          "Member",
+	"rest.upgradeView":         "UpgradeStatus",
+	"rest.switchoverBody":      "SwitchoverRequest",
+	"rest.failoverBody":        "FailoverRequest",
+	"rest.restartBody":         "RestartRequest",
+	"rest.rollingRestartBody":  "RollingRestartRequest",
+	"rest.reinitializeBody":    "ReinitializeRequest",
+	"topology.Snapshot":        "Topology",
+	"topology.Member":          "TopologyMember",
+	"topology.Term":            "TopologyTerm",
+	"protected.View":           "ProtectedSettings",
+	"protected.Edit":           "ProtectedSettingsEdit",
+	"protected.PostgreSQL":     "ProtectedPostgreSQL",
+	"operation.RollingRestart": "RollingRestartStatus",
+	"backup.Status":            "BackupStatus",
+	"postgres.Warmth":          "PrewarmResult",
+	"failsaferpc.Request":      "FailsafeRequest",
+	"failsaferpc.Response":     "FailsafeResponse",
 }
 
 // anyFieldTypes holds values of the types that a field of type any can have, by type and field.
@@ -52,6 +53,12 @@ var anyFieldTypes = map[string][]any{
 	"rest.MemberView.Lag":        {uint64(0), ""},
 	"rest.MemberView.ReceiveLag": {uint64(0), ""},
 	"rest.MemberView.ReplayLag":  {uint64(0), ""},
+}
+
+// unusedFields holds the JSON fields that a type has but never uses, by type. Only a request for a copy has an unresolved target.
+var unusedFields = map[string][]string{
+	"backup.Target":      {"ago_ns", "before_drop", "database"},
+	"api.RestoreRequest": {"ago_ns", "before_drop", "database"},
 }
 
 // schemaBuilder derives JSON schemas from Go types, by the rules of encoding/json.
@@ -163,7 +170,7 @@ func (b *schemaBuilder) commentOf(t reflect.Type, field string) string {
 }
 
 func (b *schemaBuilder) structSchema(t reflect.Type) object {
-	fields := jsonFields(t)
+	fields := slices.DeleteFunc(jsonFields(t), func(f jsonField) bool { return slices.Contains(unusedFields[qualifiedName(t)], f.jsonName) })
 	properties := object{}
 	var required []string
 	for _, f := range fields {

@@ -42,7 +42,7 @@ const (
 	EffectRestart     Effect = "restart" // pending_restart until PostgreSQL is restarted
 )
 
-// PlannedChange describes one changed setting.
+// PlannedChange describes one changed setting. Its JSON is that of `pgregent config diff`.
 type PlannedChange struct {
 	// Name is a PostgreSQL parameter, or the path of another setting in the dynamic configuration ("ttl",
 	// "postgresql.pg_hba").
@@ -52,7 +52,7 @@ type PlannedChange struct {
 	New    string `json:"new_value"`
 	Effect Effect `json:"effect"`
 	// Explanation optionally explains the effect.
-	Explanation string `json:"explanation,omitempty"`
+	Explanation string `json:"why,omitempty"`
 }
 
 // Plan describes what a configuration change would do on one member.

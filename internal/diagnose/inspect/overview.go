@@ -19,7 +19,7 @@ import (
 const (
 	// cachedOverviewTimeout limits the wait for a member's overview during a DCS outage.
 	cachedOverviewTimeout = time.Second
-	// historyTimeout limits the wait for the members' event logs.
+	// historyTimeout limits the wait for a member's event log or transitions.
 	historyTimeout = 10 * time.Second
 )
 

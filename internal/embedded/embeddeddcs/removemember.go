@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/security/join"
@@ -40,14 +41,14 @@ func (m *Member) PlanRemoveMember(ctx context.Context, name string, o admin.Remo
 // [Member.Rejoin]. Its data directory is not touched. After an interruption, a second call continues the removal.
 //
 // The error wraps [admin.ErrRejected] if the member is the leader or may become it, or if the DCS would lose its quorum.
-func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (admin.RemoveMemberResult, error) {
+func (m *Member) RemoveMember(ctx context.Context, name string, o admin.RemoveMemberOptions) (operation.RemoveMemberResult, error) {
 	removal, c, err := m.newMemberRemoval(ctx, name, o)
 	if err != nil {
-		return admin.RemoveMemberResult{}, err
+		return operation.RemoveMemberResult{}, err
 	}
 	defer c.close()
 	result, err := removal.Run(ctx)
-	return admin.RemoveMemberResult(result), err
+	return operation.RemoveMemberResult(result), err
 }
 
 func (m *Member) newMemberRemoval(ctx context.Context, name string, o admin.RemoveMemberOptions) (ops.MemberRemoval, *clusterConnection, error) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
@@ -28,7 +29,7 @@ type InPlace struct {
 
 // Handle carries out a request on the leader. A new restore and a confirmation are first written to the record in the DCS, and
 // then to the protected settings, which authorize them. The leader fails a restore whose second write does not follow.
-func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author string) (plan api.RestorePlan, err error) {
+func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author string) (plan operation.RestorePlan, err error) {
 	m := p.Manager
 	settings, _ := m.Settings.Current()
 	if err := q.Validate(); err != nil {
@@ -46,7 +47,7 @@ func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author strin
 	case settings.Restore == nil || settings.Restore.ID != q.Confirm:
 		return plan, refuse("restore %s is not in progress; `pgregent list` shows the latest one", q.Confirm)
 	default:
-		plan = api.RestorePlan{ID: q.Confirm, Recovery: settings.Restore.Recovery}
+		plan = operation.RestorePlan{ID: q.Confirm, Recovery: settings.Restore.Recovery}
 	}
 	if err != nil {
 		return plan, err
@@ -66,7 +67,7 @@ func (p *InPlace) Handle(ctx context.Context, q api.RestoreRequest, author strin
 }
 
 // planNew returns the plan of a new restore, or why there can be none.
-func (p *InPlace) planNew(ctx context.Context, q api.RestoreRequest) (plan api.RestorePlan, err error) {
+func (p *InPlace) planNew(ctx context.Context, q api.RestoreRequest) (plan operation.RestorePlan, err error) {
 	m := p.Manager
 	s, err := ops.Read(ctx, m.Member)
 	if err == nil {
@@ -96,7 +97,7 @@ func (p *InPlace) updateRecord(ctx context.Context, next func(ops.State) (cluste
 	return ops.UpdateRestore(ctx, p.Manager.Member, next)
 }
 
-func (p *InPlace) begin(ctx context.Context, plan api.RestorePlan, author string) (id string, err error) {
+func (p *InPlace) begin(ctx context.Context, plan operation.RestorePlan, author string) (id string, err error) {
 	timeline := p.Manager.Member.Report().Server.Timeline
 	r, err := p.updateRecord(ctx, func(s ops.State) (cluster.Restore, error) { return ops.NewRestore(s, plan.Target, author, time.Now()) })
 	if err != nil {

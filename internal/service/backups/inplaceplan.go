@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -41,7 +42,7 @@ func describeRecovery(r backup.Recovery) (text string) {
 }
 
 // addImpact adds to a plan what the restore discards and breaks. This member is the primary.
-func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
+func (p *InPlace) addImpact(ctx context.Context, plan *operation.RestorePlan) error {
 	report := p.Manager.Member.Report()
 	plan.Warnings = describeBrokenConsumers(report)
 	plan.WithheldSlots = cluster.WithholdSlots(cluster.RestorePromotionID(plan.ID), report.Cluster.Config.Slots).Names
@@ -62,7 +63,7 @@ func (p *InPlace) addImpact(ctx context.Context, plan *api.RestorePlan) error {
 }
 
 // addConnString adds to a plan the address of this member's copy, if that is staged.
-func (p *InPlace) addConnString(ctx context.Context, plan *api.RestorePlan) error {
+func (p *InPlace) addConnString(ctx context.Context, plan *operation.RestorePlan) error {
 	copies, err := p.Manager.Copier.Copies(ctx)
 	if i := slices.IndexFunc(copies, func(c feature.Copy) bool { return c.ID == plan.ID }); i >= 0 {
 		plan.ConnString = copies[i].ConnString
@@ -73,7 +74,7 @@ func (p *InPlace) addConnString(ctx context.Context, plan *api.RestorePlan) erro
 	return err
 }
 
-func (p *InPlace) countDiscarded(ctx context.Context, plan *api.RestorePlan) error {
+func (p *InPlace) countDiscarded(ctx context.Context, plan *operation.RestorePlan) error {
 	m, r := p.Manager, plan.Recovery
 	if err := m.Flush(ctx); err != nil {
 		return err

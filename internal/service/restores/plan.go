@@ -21,8 +21,9 @@ type planner struct {
 
 // plan returns the recovery for a copy, and the drop that its request names.
 func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, feature.Drop, error) {
-	requested := c.Request.RestoreTarget
-	target := requested.Target
+	requested := c.Request.Target
+	target := requested
+	target.Ago, target.BeforeDrop, target.Database = 0, "", "" // They are resolved below.
 	switch {
 	case !c.DroppedAt.IsZero(): // The search has succeeded before a restart.
 		return c.Recovery, feature.Drop{Target: c.Recovery.Target, At: c.DroppedAt, IsDatabase: c.DroppedDatabase}, nil

@@ -2,7 +2,6 @@ package api
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -19,39 +18,9 @@ const (
 // DefaultCopyLifetime is how long a copy is kept unless the request says otherwise.
 const DefaultCopyLifetime = 24 * time.Hour
 
-// RestoreTarget is a point in the cluster's history, as an operator names it. At most one of the target's points, Ago and
-// BeforeDrop is set. If none is, the target is the latest commit.
-type RestoreTarget struct {
-	backup.Target
-	// Ago selects the time that precedes the request by this much.
-	Ago time.Duration `json:"ago_ns,omitempty"`
-	// BeforeDrop selects the moment before this table of Database was last dropped. It is a name as in SQL. Without
-	// Database, it may also be the name of a database.
-	BeforeDrop string `json:"before_drop,omitempty"`
-	// Database is the database of BeforeDrop, by default postgres.
-	Database string `json:"database,omitempty"`
-}
-
-// Validate returns an error that wraps ErrInvalid if the target is invalid in any cluster.
-func (t RestoreTarget) Validate() error {
-	points := []bool{!t.Time.IsZero(), t.LSN != 0, t.XID != 0, t.Name != "", t.Ago != 0, t.BeforeDrop != ""}
-	switch points = slices.DeleteFunc(points, func(isSet bool) bool { return !isSet }); {
-	case len(points) > 1:
-		return invalidCopyRequest("set only one of time, lsn, xid, name, ago_ns and before_drop")
-	case t.Ago < 0:
-		return invalidCopyRequest("ago_ns is negative; a restore cannot go to the future")
-	case t.Database != "" && t.BeforeDrop == "":
-		return invalidCopyRequest("database requires before_drop")
-	}
-	return nil
-}
-
-// IsFixed reports whether the target means the same point whenever it is requested.
-func (t RestoreTarget) IsFixed() bool { return !t.Time.IsZero() || t.LSN != 0 || t.XID != 0 }
-
 // CopyRequest is the body of POST /copies.
 type CopyRequest struct {
-	RestoreTarget
+	backup.Target
 	// Keep is how long the copy is kept once it is ready, by default 24 hours.
 	Keep time.Duration `json:"keep_ns,omitempty"`
 	// PlanOnly ends the work when the backup and the point are known.
@@ -63,7 +32,15 @@ func (r CopyRequest) Validate() error {
 	if r.Keep < 0 {
 		return invalidCopyRequest("keep_ns is negative")
 	}
-	return r.RestoreTarget.Validate()
+	return ValidateTarget(r.Target)
+}
+
+// ValidateTarget is like [backup.Target.Validate], but its error wraps ErrInvalid.
+func ValidateTarget(t backup.Target) error {
+	if err := t.Validate(); err != nil {
+		return invalidCopyRequest("%v", err)
+	}
+	return nil
 }
 
 func invalidCopyRequest(format string, args ...any) error {
@@ -119,12 +96,13 @@ type Copy struct {
 // Satisfies reports whether r is a repetition of the request for c, and should get the same copy. A target such as the latest
 // commit moves, so it gets an older copy only if the first requester has never claimed that.
 func (c Copy) Satisfies(r CopyRequest) bool {
-	have, want := c.Request.RestoreTarget, r.RestoreTarget
+	have, want := c.Request.Target, r.Target
 	isSameTime := have.Time.Equal(want.Time)
 	have.Time, want.Time = time.Time{}, time.Time{}
 	isSameRequest := isSameTime && have == want && c.Request.PlanOnly == r.PlanOnly
 	isUsable := c.State.InProgress() || c.State == CopyReady
-	return isSameRequest && isUsable && (r.IsFixed() || !c.Claimed)
+	isFixed := !r.Time.IsZero() || r.LSN != 0 || r.XID != 0 // It means the same point whenever it is requested.
+	return isSameRequest && isUsable && (isFixed || !c.Claimed)
 }
 
 // Copies is the body of GET /copies.
@@ -149,6 +127,3 @@ type DumpRequest struct {
 	// Tables are names as in SQL, with or without a schema. Without any, Database is required, and is dumped as a whole.
 	Tables []string `json:"tables,omitempty"`
 }
-
-// DumpEnd is how a complete dump ends.
-const DumpEnd = "\n-- End of the dump by pgregent.\n"

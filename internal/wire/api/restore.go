@@ -1,10 +1,6 @@
 package api
 
-import (
-	"time"
-
-	"github.com/pgregent/pgregent/postgres/backup"
-)
+import "github.com/pgregent/pgregent/postgres/backup"
 
 // RestorePath is the path of the endpoints for a restore in place.
 const RestorePath = "/restore-in-place"
@@ -27,26 +23,8 @@ func (r RestoreRequest) Validate() error {
 	if hasTarget && r.Undo || r.Confirm != "" && (hasTarget || r.Undo) {
 		return &Refusal{Text: "set only one of a target, undo and confirm", Err: ErrInvalid}
 	}
-	return RestoreTarget{Target: r.Target}.Validate()
-}
-
-// RestorePlan describes a restore in place.
-type RestorePlan struct {
-	// ID is empty for the dry run of a restore that has not been requested.
-	ID string `json:"id,omitempty"`
-	// Target describes the point to which the cluster returns. Each member needs the space of the backup in Recovery.
-	Target   string          `json:"target"`
-	Recovery backup.Recovery `json:"recovery"`
-
-	// The remaining fields are set only by a dry run. DiscardedCommits counts the commits that the restore discards, from
-	// FirstDiscardedAt to LastDiscardedAt. Any later commit is discarded too.
-	DiscardedCommits int64     `json:"discarded_commits"`
-	FirstDiscardedAt time.Time `json:"first_discarded_at,omitzero"`
-	LastDiscardedAt  time.Time `json:"last_discarded_at,omitzero"`
-	// Warnings name the slots and replication clients that the restore breaks, and the members that are down.
-	Warnings []string `json:"warnings,omitempty"`
-	// WithheldSlots names the permanent logical slots, which need an operator's confirmation after the restore.
-	WithheldSlots []string `json:"withheld_slots,omitempty"`
-	// ConnString is a libpq connection string of the leader's copy, without a user or a password. It is empty until that is staged.
-	ConnString string `json:"conn_string,omitempty"`
+	if !r.IsResolved() { // It would be taken for the end of the archive.
+		return &Refusal{Text: "ago_ns and before_drop are not supported here; resolve them with plan_only at " + CopiesPath, Err: ErrInvalid}
+	}
+	return ValidateTarget(r.Target)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -21,43 +22,15 @@ type RollingRestartRequest struct {
 	Author        string        // who made the request; for display only
 }
 
-// RollingPlanned is the state in the result of a dry run. RollingScheduled is that of a rolling restart that has not
-// begun. The other states are those of cluster.RollingRestart.
-const (
-	RollingPlanned   = "planned"
-	RollingScheduled = "scheduled"
-)
-
-// RollingRestartStatus describes a rolling restart. It is the body of the responses of /rolling-restart.
-type RollingRestartStatus struct {
-	ID          string    `json:"id"` // distinguishes it from the cluster's other rolling restarts
-	State       string    `json:"state"`
-	Error       string    `json:"error,omitempty"`
-	RequestedAt time.Time `json:"requested_at"`
-	ScheduledAt time.Time `json:"scheduled_at,omitzero"`
-	Restarted   []string  `json:"restarted,omitempty"`
-	// Current is the step in progress. Remaining lists the steps after it, as far as they can be foreseen.
-	Current   RestartStep   `json:"current,omitzero"`
-	Remaining []RestartStep `json:"remaining,omitempty"`
-	// Warning is set if the remaining steps restart the only synchronous standby.
-	Warning string `json:"warning,omitempty"`
-}
-
-// RestartStep is the restart of one member.
-type RestartStep struct {
-	Member string `json:"member"`
-	Method string `json:"method"` // see cluster.RestartStep
-}
-
 // NewRollingRestartStatus describes the record r in the cluster c.
-func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) RollingRestartStatus {
-	s := RollingRestartStatus{ID: r.ID, State: string(r.State), Error: r.Failure(), RequestedAt: r.RequestedAt, ScheduledAt: r.ScheduledAt,
-		Restarted: r.Restarted, Current: RestartStep{Member: r.Step.Member, Method: r.Step.Method}}
+func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) operation.RollingRestart {
+	s := operation.RollingRestart{ID: r.ID, State: operation.State(r.State), Error: r.Failure(), RequestedAt: r.RequestedAt,
+		ScheduledAt: r.ScheduledAt, Restarted: r.Restarted, Current: newRestartStep(r.Step)}
 	if !r.Active() {
 		return s
 	}
 	if !r.InProgress() {
-		s.State = RollingScheduled
+		s.State = operation.StateScheduled
 	}
 	plan := planned.PlanRollingRestart(c, r)
 	s.Warning = planned.DescribeSyncStandbyImpact(c, plan)
@@ -65,7 +38,11 @@ func NewRollingRestartStatus(c cluster.Cluster, r cluster.RollingRestart) Rollin
 		plan = slices.Delete(plan, i, i+1)
 	}
 	for _, step := range plan {
-		s.Remaining = append(s.Remaining, RestartStep{Member: step.Member, Method: step.Method})
+		s.Remaining = append(s.Remaining, newRestartStep(step))
 	}
 	return s
+}
+
+func newRestartStep(s cluster.RestartStep) operation.RestartStep {
+	return operation.RestartStep{Member: s.Member, Method: operation.RestartMethod(s.Method)}
 }

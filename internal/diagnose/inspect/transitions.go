@@ -1,0 +1,36 @@
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
+)
+
+// Transitions returns a member's recent transitions between stable states, oldest first. It waits at most 10 seconds.
+func Transitions(ctx context.Context, config admin.Config, m admin.Member) (transitions []api.Operation, err error) {
+	if m.APIURL == "" {
+		return nil, fmt.Errorf("member %s has no api_url in the DCS", m.Name)
+	}
+	url, err := api.EndpointURL(m.APIURL, "/operations")
+	if err != nil {
+		return nil, fmt.Errorf("member %s: %w", m.Name, err)
+	}
+	client := rest.NewClient(config.ClientOptions())
+	defer client.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	defer cancel()
+	text, code, err := client.Do(ctx, http.MethodGet, url, nil)
+	switch {
+	case err != nil:
+		return nil, err
+	case code != http.StatusOK:
+		return nil, fmt.Errorf("status code %d (Patroni members do not record operations)", code)
+	}
+	err = json.Unmarshal([]byte(text), &transitions)
+	return transitions, err
+}
