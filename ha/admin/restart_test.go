@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 func TestRestartMember(t *testing.T) {
@@ -78,7 +79,7 @@ func TestRollingRestartFollowsItsPlan(t *testing.T) {
 		started, err := c.client.StartRollingRestart(ctx, admin.RollingRestartOptions{})
 		require.NoError(t, err)
 		require.Equal(t, plan.Restarts, started.Remaining)
-		require.Contains(t, c.status(t).Operations[0].Author, c.config.Username)
+		require.Contains(t, cluster.FromSnapshot(c.status(t).Snapshot).RollingRestart.Author, c.config.Username)
 		_, err = c.client.PlanRestart(ctx, []string{"pg3"}, admin.RestartOptions{})
 		requireOnlyClass(t, err, admin.ErrRejected)
 

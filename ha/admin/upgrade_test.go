@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // upgradeContext limits a test, because the wait for an upgrade has no timeout of its own.
@@ -49,7 +50,7 @@ func TestUpgradeAndCleanUp(t *testing.T) {
 		require.NoError(t, err)
 		require.NotEqual(t, before.SystemID, after.SystemID)
 		require.Contains(t, after.DescribeUpgrade(), "--cleanup")
-		require.Contains(t, after.Operations[0].Author, "REST API of pg1")
+		require.Contains(t, cluster.FromSnapshot(after.Snapshot).Upgrade.Author, "REST API of pg1")
 
 		_, err = c.client.Upgrade(ctx, admin.UpgradeOptions{To: 19})
 		require.ErrorIs(t, err, admin.ErrRejected, "the old files must be removed first")

@@ -51,99 +51,61 @@ import (
 
 // Config configures a Node. Name, Scope, Store and Postgres are required.
 type Config struct {
-	// Name is the member name. It must be unique in the cluster and must not contain a slash.
-	Name string
-	// Scope is the cluster name. It must be the same on all members, which reject requests from another scope.
-	Scope string
-	// APIURL is the address at which other members reach this node's REST API, as http(s)://host:port/patroni. Without
-	// it the node can be the leader, but loses every election that another member can win.
-	APIURL string
-	// ConnURL is the address at which clients and replicas reach PostgreSQL, as postgres://host:port/postgres. The
-	// default comes from Postgres.
-	ConnURL string
-	// ProxyURL is published for discovery only.
+	// These fields are those of ha.Config, which documents them.
+
+	Name     string
+	Scope    string
+	APIURL   string
+	ConnURL  string
 	ProxyURL string
 
-	// Store is the DCS. The caller closes it after Run has returned.
 	Store    dcs.Store
 	Postgres postgres.Controller
-	// Restorer is needed to take part in a restore in place. It may be nil.
-	Restorer restore.Restorer
-
-	// StateDir is the directory for state that must survive a restart and does not belong in the data directory, such
-	// as the guard's socket and the known promotions. The default comes from Postgres.
 	StateDir string
-	// GuardProgram is the command that starts the guard. If nil, the current executable is started again, and its main
-	// function must begin with fence.Main().
-	GuardProgram []string
-	// Fence configures the guard's optional fencing mechanisms and its behavior when the agent is killed. DataDir is
-	// taken from Postgres, and the addresses that Callbacks manage are added.
-	Fence fence.Options
-	// FenceRequired makes this node ineligible as leader if the guard cannot guarantee that a primary stops by its
-	// deadline.
+
+	GuardProgram  []string
+	Fence         fence.Options
 	FenceRequired bool
-	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
-	Guard guardapi.Client
 
-	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
-	Peers peers.Client
-
-	// Callbacks keep external systems, such as a DNS record or a virtual IP, in line with this member's role.
-	Callbacks []callbacks.Callback
-	// BeforeDemotion, if not nil, is called before a graceful stop of the primary: for a switchover, for a restart, and
-	// when Run ends. Use it to pause clients, and resume them from one of the Callbacks. Its context is canceled after
-	// ten seconds, or when the primary must be fenced. An error is logged and otherwise ignored.
+	Callbacks      []callbacks.Callback
 	BeforeDemotion func(context.Context) error
-	// Scripts run before a promotion and before a graceful stop. If nil, a dynamic configuration that names a script
-	// makes this node ineligible as leader.
-	Scripts Scripts
-	// Site is this member's failure domain. It may be empty.
+	Scripts        Scripts
+
 	Site string
-	// Tags are this member's tags, as in Patroni.
 	Tags cluster.Tags
 
-	// NoBootstrap keeps this node from creating a new cluster.
-	NoBootstrap bool
-	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
-	// does so as soon as the cluster's keys are removed. Otherwise it waits until no other member can have data.
-	BootstrapFromBackup bool
-	// Roster returns the names of all members that can have data, from a source that survives the loss of the cluster's
-	// keys. A node without saved state initializes an empty DCS only after all of them have responded. If Roster is nil,
-	// such a node assumes that the cluster is new. An error counts as a failed read of the DCS.
-	Roster func(context.Context) ([]string, error)
-	// ProbeDCSPeers tests the connections from a DCS server on this machine to the other servers of the DCS, and returns the
-	// results by name, with nil for success. `pgregent check` reports the failures. It may be nil.
-	ProbeDCSPeers func(context.Context) map[string]error
-	// Bootstrap is the dynamic configuration of a new cluster. Durations are whole seconds. ttl, loop_wait and
-	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
-	// values.
-	Bootstrap map[string]any
-	// AllowInvalidBootstrap makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node
-	// then joins an existing cluster, but refuses to create one and reports why.
+	NoBootstrap           bool
+	BootstrapFromBackup   bool
+	Roster                func(context.Context) ([]string, error)
+	ProbeDCSPeers         func(context.Context) map[string]error
+	Bootstrap             map[string]any
 	AllowInvalidBootstrap bool
-	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
-	Local postgres.Settings
-	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
-	// dynconfig.SettingRunsCode) and report them as a problem. Only Local and Scripts can then supply them.
+
+	Local             postgres.Settings
 	ForbidDCSCommands bool
-	// Warnings describe weaknesses of the local configuration. They are reported among the node's problems.
-	Warnings []string
-	// CertificateExpiry maps the names of the certificates that the caller uses to their expiry, for the metrics.
+	Warnings          []string
 	CertificateExpiry map[string]time.Time
 
-	// StopTimeout limits the graceful shutdown after Run's context is done. The default is one minute.
-	StopTimeout time.Duration
-	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it if no process outlives the
-	// agent, as in a container.
-	StopOnExit bool
-	// RemoveStandbySignalOnExit lets other tools run pg_upgrade on the last primary of a cluster that was shut down without
-	// a pause. Set it only if nothing but the agent starts PostgreSQL as a server for clients, as in a Pod.
+	StopTimeout               time.Duration
+	StopOnExit                bool
 	RemoveStandbySignalOnExit bool
+	Ready                     func()
+
+	Clock   dcs.Clock
+	Log     *slog.Logger
+	Version string
+
+	// Package ha derives the remaining fields.
+
+	// Restorer is needed to take part in a restore in place. It may be nil.
+	Restorer restore.Restorer
+	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
+	Guard guardapi.Client
+	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
+	Peers peers.Client
 	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
 	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
 	OnReload func(context.Context) (settings.ReloadResult, error)
-	// Ready, if not nil, is called once, in its own goroutine, after the first HA cycle.
-	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
 	// OnSnapshot, if not nil, is called from the HA loop with each read of the DCS. It must neither block nor retain c.
@@ -152,12 +114,6 @@ type Config struct {
 	BackupStatus func() backup.Status
 	// Judge, if not nil, evaluates the health of the cluster for the metrics and the overview.
 	Judge Judge
-
-	Clock dcs.Clock // defaults to CLOCK_BOOTTIME
-	// Log receives the node's log; nil discards it. A blocked handler does not block the node: up to 4096 records are
-	// queued.
-	Log     *slog.Logger
-	Version string // published in the member key; defaults to "dev"
 }
 
 // noPeers is the client of a node that contacts no other member.
