@@ -43,22 +43,12 @@ func Find(problems []Problem, code Code) Problem {
 	return Problem{}
 }
 
-// Texts returns the String of each problem.
-func Texts(problems []Problem) []string {
-	var texts []string
-	for _, p := range problems {
-		texts = append(texts, p.String())
-	}
-	return texts
-}
-
 // Merge returns details, followed by a problem with the code [Unclassified] for each text that is not the String of
-// one of them. Member keys in the DCS hold only texts.
+// one of them. Members of earlier versions report only texts.
 func Merge(details []Problem, texts []string) []Problem {
 	all := slices.Clone(details)
-	known := Texts(details)
 	for _, text := range texts {
-		if !slices.Contains(known, text) {
+		if !slices.ContainsFunc(details, func(p Problem) bool { return p.String() == text }) {
 			all = append(all, Problem{Code: Unclassified, Cause: text})
 		}
 	}

@@ -179,7 +179,8 @@ func (r CheckResult) describeFailover() string {
 		return "unknown"
 	case !f.Possible:
 		for _, finding := range r.Findings { // do not repeat a long explanation
-			if finding.Code == problemcode.FailoverImpossible || finding.Code == problemcode.NoLeader {
+			hasNoLeader := finding.Code == problemcode.NoLeader && r.Leader == ""
+			if finding.Code == problemcode.FailoverImpossible || hasNoLeader {
 				return fmt.Sprintf("not possible; see %s below", finding.Code)
 			}
 		}

@@ -320,8 +320,9 @@ func (n *Node) localMember() cluster.Member {
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.PromotionCheckpointDone || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
-		Problems: problem.Texts(n.problems.All()), Unreachable: n.reachability.UnreachableMembers(),
+		Unreachable: n.reachability.UnreachableMembers(),
 	}
+	m.SetProblems(n.problems.All())
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {
 			m.PendingRestartReason = map[string]cluster.PendingChange{}

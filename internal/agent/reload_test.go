@@ -10,7 +10,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
-	"github.com/pgregent/pgregent/problem"
 )
 
 // Pending changes and an invalid file are reported until a later reload clears them. After an error the old settings
@@ -74,5 +73,5 @@ func TestWarningsAreProblemsUntilReloaded(t *testing.T) {
 	_, err := n.Reload(t.Context())
 	require.NoError(t, err)
 	n.config.ReportWarnings()
-	require.Equal(t, []string{"second; remedy"}, problem.Texts(n.problems.All()))
+	require.Equal(t, []string{"second; remedy"}, problemcode.Texts(n.problems.All()))
 }

@@ -115,7 +115,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
 			Ineligible: cmp.Or(v.Self.Ineligible, v.Self.StepDown).String(),
 			LastResort: !v.Self.Ineligible.Applies() && v.Self.StepDown.Applies(),
-			Problems:   problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
+			Problems:   problemcode.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, ReadySlots: v.Server.ReadySlots, ReplayingLocalWAL: s.Reading,
 			Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
@@ -305,7 +305,7 @@ func (r *report) reportWaitingForDCS(err error) {
 		report.Detail = "waiting for the DCS"
 		report.Undetermined = false // Health checks fail until the DCS responds, whatever PostgreSQL is doing.
 		report.StoreError = cause
-		report.Problems = problem.Texts(problems)
+		report.Problems = problemcode.Texts(problems)
 		report.ProblemDetails = problems
 	})
 }

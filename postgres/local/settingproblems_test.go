@@ -120,7 +120,7 @@ func TestWriteBlockersFollowAlterSystem(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
 	for name, value := range map[string]string{"synchronous_standby_names": "gone", "default_transaction_read_only": "on"} {
 		reported := func() bool {
-			return strings.Contains(strings.Join(problem.Texts(r.Observe(t.Context()).Problems), "\n"), name)
+			return strings.Contains(strings.Join(problemcode.Texts(r.Observe(t.Context()).Problems), "\n"), name)
 		}
 		r.sql("ALTER SYSTEM SET " + name + " = '" + value + "'")
 		r.sql("SELECT pg_reload_conf()")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func (s *session) isOnKubernetes() bool { return s.config.DCSSectionName() == "kubernetes" }
@@ -72,7 +73,7 @@ func (s *session) adaptFindings(findings []health.Finding) {
 		f := &findings[i]
 		f.Cause = s.adaptAdvice(f.Cause)
 		f.Remedy = s.adaptAdvice(f.Remedy)
-		if s.isOnKubernetes() && f.Code == "member_missing" {
+		if s.isOnKubernetes() && f.Code == problemcode.MemberMissing {
 			f.Member = strings.ReplaceAll(f.Member, "_", "-")
 		}
 	}

@@ -128,7 +128,7 @@ func fail(m *Member, err error) { *m = Member{Name: m.Name, APIURL: m.APIURL, Er
 func report(m *Member, code problem.Code) {
 	details := []problem.Problem{{Code: code, Cause: "the cause", Remedy: "the remedy"}}
 	m.Status.Pgregent.ProblemDetails = details
-	m.Status.Pgregent.Problems = problem.Texts(details)
+	m.Status.Pgregent.Problems = problemcode.Texts(details)
 }
 
 func noFailover(members ...*Member) {
@@ -361,6 +361,10 @@ var evaluateTests = []evaluateTest{
 	{"problem without a code", func(f *fixture) {
 		f.pg3.Status.Pgregent.Problems = []string{"fsync is off"}
 	}, Warning, "unclassified:pg3"},
+	{"problem in the key of an unreachable member", func(f *fixture) {
+		fail(f.pg3, errRefused)
+		f.keys["members/pg3"] = strings.Replace(f.keys["members/pg3"], "{", `{"problems":["lost WAL"],"problem_codes":["wal_rolled_back"],`, 1)
+	}, Warning, "member_unreachable:pg3 wal_rolled_back:pg3"},
 	{"not streaming", func(f *fixture) { f.pg3.Status.ReplicationState = "" }, Warning, "not_streaming:pg3"},
 	{"tagged nostream", func(f *fixture) {
 		f.pg3.Status.ReplicationState, f.pg3.Status.Tags = cluster.ReplicationFromArchive, cluster.Tags{"nostream": true}

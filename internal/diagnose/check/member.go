@@ -74,7 +74,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 	}
 	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
-	e.checkReportedProblems(m)
+	e.checkLastKnownProblems(m)
 }
 
 func (e *evaluation) checkAgent(m Member) {

@@ -217,7 +217,8 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 }
 
 func reportsBlockedCommits(f Finding) bool {
-	return slices.Contains([]problem.Code{problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.SyncStandbyNamesUnmet}, f.Code)
+	codes := []problem.Code{problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.SyncStandbyNamesUnmet}
+	return slices.Contains(codes, f.Code) && f.Severity == Critical // The key of an unreachable member yields only a warning.
 }
 
 // dropDuplicatePasswordFindings removes the members' own reports of a rejected replication password, which a probe has

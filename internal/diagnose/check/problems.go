@@ -8,13 +8,24 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
+const genericRemedy = "follow the advice in the cause, or read the member's log"
+
+// checkLastKnownProblems reports the problems in the key of an unreachable member. They may be out of date, so they are
+// only warnings, and no other rule relies on them.
+func (e *evaluation) checkLastKnownProblems(m Member) {
+	key, _ := e.clusterState.Member(m.Name)
+	for _, p := range key.ProblemDetails() {
+		e.addFindingAs(Warning, p.Code, m.Name, p.Cause, genericRemedy)
+	}
+}
+
 // checkReportedProblems turns the problems that a member reports into findings.
 func (e *evaluation) checkReportedProblems(m Member) {
 	for _, p := range e.problemsOf(m) {
 		if p.Code == problemcode.ArchiveStalled && m.Diagnostics.Inspection != nil {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
-		remedy := cmp.Or(p.Remedy, "follow the advice in the cause, or read the member's log")
+		remedy := cmp.Or(p.Remedy, genericRemedy)
 		if p.Code == problemcode.PostgresNotRunning && e.hasOtherLeader(m) {
 			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
 		}
@@ -38,11 +49,10 @@ func (e *evaluation) hasOtherLeader(m Member) bool {
 	return leader != "" && leader != m.Name
 }
 
-// problemsOf returns a member's problems. For an unreachable member they come from its key, which may be out of date.
+// problemsOf returns the problems that a member has reported in its response.
 func (e *evaluation) problemsOf(m Member) []problem.Problem {
 	if m.Err != nil {
-		key, _ := e.clusterState.Member(m.Name)
-		return problem.Merge(nil, key.Problems)
+		return nil
 	}
 	return m.withComparisonProblems(problem.Merge(m.agentStatus().ProblemDetails, m.agentStatus().Problems))
 }

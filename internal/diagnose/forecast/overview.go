@@ -135,7 +135,8 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 func (s *clusterView) memberOverview(m cluster.Member) overview.MemberOverview {
 	a := s.statusOf(m.Name)
 	o := overview.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
-		Reachable: a.Err == nil, Fence: describeFencingGuarantee(a, s.Config.Pause), Problems: m.Problems, Pending: describePendingRestarts(m)}
+		Reachable: a.Err == nil, Fence: describeFencingGuarantee(a, s.Config.Pause), Pending: describePendingRestarts(m),
+		Problems: m.Problems, ProblemDetails: m.ProblemDetails()}
 	if m.Preparing != "" {
 		o.Pending = append(o.Pending, "preparing the "+m.Preparing)
 	}

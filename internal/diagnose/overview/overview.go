@@ -103,7 +103,8 @@ type MemberOverview struct {
 	// Task is the member's running task, and Progress how far it is. Both are empty unless the task reports progress.
 	Task     string             `json:"task,omitempty"`
 	Progress *postgres.Progress `json:"task_progress,omitempty"`
-	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
+	// ProblemDetails holds the code, cause and remedy of the entries of Problems. If the member did not respond, the cause
+	// includes the remedy.
 	// Use problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 }

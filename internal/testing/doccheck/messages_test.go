@@ -35,7 +35,7 @@ func firstColumn(t *testing.T, tr tree, heading string) map[string]bool {
 func TestProblemCodes(t *testing.T) {
 	tr := load(t)
 	reference := regexp.MustCompile(`\bproblemcode\.(\w+)`)
-	literalCode := regexp.MustCompile(`problem\.Code(\(| = )"|(Problem|Finding)\{[\s{]*Code:\s*"|(addFinding|[pP]roblems\.Set\w*)\("`)
+	literalCode := regexp.MustCompile(`\.Code == "\w+_|problem\.Code(\(| = )"|(Problem|Finding)\{[\s{]*Code:\s*"|(addFinding|[pP]roblems\.Set\w*)\("`)
 	used := map[string]bool{}
 	for file := range tr.code {
 		if testCode.MatchString(file) {

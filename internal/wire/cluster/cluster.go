@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Keys under /<namespace>/<scope>/. KeyLease is specific to pgregent; the others are Patroni's.
@@ -183,6 +184,8 @@ type Member struct {
 	// since, LastPromotion may be outdated.
 	SeenDiscarded string
 	Problems      []string // conditions that need an operator's attention, one sentence each; pgregent only
+	// ProblemCodes holds the code of each entry of Problems. Earlier versions do not publish it; see ProblemDetails.
+	ProblemCodes []problem.Code
 	// Preparing describes the switchover or restart that the member is preparing, and its current step. Patroni does not
 	// set it.
 	Preparing string

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Item is a DCS key with its value. Key is relative to the cluster's prefix.
@@ -256,6 +257,11 @@ func decodeMember(k Key, name string, value []byte) Member {
 	if all, ok := o["problems"].([]any); ok {
 		for _, p := range all {
 			m.Problems = append(m.Problems, asString(p))
+		}
+	}
+	if all, ok := o["problem_codes"].([]any); ok {
+		for _, code := range all {
+			m.ProblemCodes = append(m.ProblemCodes, problem.Code(asString(code)))
 		}
 	}
 	if all, ok := o["unreachable"].(map[string]any); ok {

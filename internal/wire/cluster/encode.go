@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // encodePatroniJSON serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects
@@ -121,6 +122,7 @@ type memberJSON struct {
 	LastPromotion        string                   `json:"last_promotion,omitempty"`
 	SeenDiscarded        string                   `json:"seen_discarded,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
+	ProblemCodes         []problem.Code           `json:"problem_codes,omitempty"`
 	Preparing            string                   `json:"preparing,omitempty"`
 	Recovering           bool                     `json:"recovering,omitempty"`
 	Upgrade              MemberUpgrade            `json:"upgrade,omitzero"`
@@ -165,7 +167,8 @@ func EncodeMember(m Member) []byte {
 		Recovering:     m.Recovering,
 		Upgrade:        m.Upgrade,
 		Restore:        m.Restore,
-		Problems:       m.Problems, Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
+		Problems:       m.Problems, ProblemCodes: m.ProblemCodes,
+		Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:  m.AheadOfEpoch,
 		LastPromotion: m.LastPromotion, SeenDiscarded: m.SeenDiscarded,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),

@@ -57,3 +57,12 @@ func DegradationCause(problems []problem.Problem) string {
 	}
 	return ""
 }
+
+// Texts returns the String of each problem.
+func Texts(problems []problem.Problem) []string {
+	var texts []string
+	for _, p := range problems {
+		texts = append(texts, p.String())
+	}
+	return texts
+}

@@ -184,7 +184,7 @@ func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []st
 			return nil, fmt.Errorf("local: cannot log in as the new %v: %w", w, err)
 		}
 	}
-	return append(warnings, problem.Texts(cl.PasswordProblems())...), nil
+	return append(warnings, problemcode.Texts(cl.PasswordProblems())...), nil
 }
 
 // OverrideCredentials replaces an account's credentials without verifying them and without a fallback, until restore is
