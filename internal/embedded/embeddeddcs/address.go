@@ -21,18 +21,6 @@ import (
 
 var hostName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]*$`)
 
-// PlanSetAddress returns the plan of [Member.SetAddress].
-func (m *Member) PlanSetAddress(ctx context.Context, host string) (admin.Plan, error) {
-	previous, _, err := m.prepareAddressChange(ctx, host)
-	if err != nil || previous == host {
-		return admin.Plan{}, err
-	}
-	return admin.Plan{Steps: []string{
-		fmt.Sprintf("issue %s a certificate that is also valid for %s", m.Name(), host),
-		fmt.Sprintf("replace %s with %s in %s", previous, host, m.path),
-	}}, nil
-}
-
 // SetAddress changes the address of the stopped member, in its configuration file and in its certificate. host is an IP
 // address or a host name, without a port. It returns the previous host, and saves the previous file with the suffix
 // ".old". Open the member again for further operations.

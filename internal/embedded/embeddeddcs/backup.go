@@ -44,9 +44,6 @@ type backupFile struct {
 // Cluster returns the name of the cluster, or "" for a bare etcd snapshot.
 func (b *Backup) Cluster() string { return b.contents.Cluster }
 
-// TakenAt returns when the backup was taken, or the zero time for a bare etcd snapshot.
-func (b *Backup) TakenAt() time.Time { return b.contents.TakenAt }
-
 // Backup reads the embedded DCS, which needs a quorum, and the member's secrets. With an external DCS, it reads only the
 // secrets. The member must be a data member.
 func (m *Member) Backup(ctx context.Context) (*Backup, error) {

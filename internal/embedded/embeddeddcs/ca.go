@@ -15,19 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
-// PlanCreateCA returns the plan of [Member.CreateCA].
-func (m *Member) PlanCreateCA(ctx context.Context, dir string) (admin.Plan, error) {
-	identities, err := m.identitiesToCertify(ctx, dir)
-	if err != nil {
-		return admin.Plan{}, err
-	}
-	plan := admin.Plan{Steps: []string{"create a new CA"}}
-	for _, name := range distinctNames(identities) {
-		plan.Steps = append(plan.Steps, "write "+caReplacementPath(dir, name))
-	}
-	return plan, nil
-}
-
 // CreateCA begins the replacement of the cluster's CA. It creates a new CA, and writes one file for each member and
 // witness into the new directory dir. It changes nothing in the cluster. All members must be running, and this one must
 // be a data member.

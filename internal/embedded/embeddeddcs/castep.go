@@ -43,17 +43,16 @@ type CAStepOptions struct {
 // caStep implements a CAStep. Progress is not recorded anywhere: a TLS handshake shows it. See
 // docs/internals/decisions/2026-12-26-cluster-ca.md.
 type caStep struct {
-	name   CAStep
-	effect string // completes "make the member"
-	apply  func(pki.Dir, pki.CAReplacement) error
+	name  CAStep
+	apply func(pki.Dir, pki.CAReplacement) error
 	// isDone reports whether the step is in effect on a server.
 	isDone func(server tlsServer, ca *x509.Certificate) bool
 }
 
 var caSteps = []caStep{
-	{name: CATrust, effect: "trust the new CA as well", apply: pki.Dir.TrustNewCA, isDone: tlsServer.acceptsClientCA},
-	{name: CASwitch, effect: "use its new key and certificate", apply: pki.Dir.SwitchToNewCA, isDone: tlsServer.isCertifiedBy},
-	{name: CARetire, effect: "reject the old CA", apply: pki.Dir.DistrustOldCAs, isDone: tlsServer.acceptsOnlyClientCA},
+	{name: CATrust, apply: pki.Dir.TrustNewCA, isDone: tlsServer.acceptsClientCA},
+	{name: CASwitch, apply: pki.Dir.SwitchToNewCA, isDone: tlsServer.isCertifiedBy},
+	{name: CARetire, apply: pki.Dir.DistrustOldCAs, isDone: tlsServer.acceptsOnlyClientCA},
 }
 
 // caChange is a step in the replacement of the CA, together with the member's file from CreateCA.
@@ -62,22 +61,6 @@ type caChange struct {
 	earlier     []caStep
 	replacement pki.CAReplacement
 	ca          *x509.Certificate // the new one
-}
-
-// PlanCAStep returns the plan of [Member.ApplyCAStep]. After an interrupted [CASwitch] it may fail, because the member
-// cannot connect to anything until that step is repeated.
-func (m *Member) PlanCAStep(ctx context.Context, step CAStep, file string) (admin.Plan, error) {
-	change, err := m.readCAChange(step, file)
-	if err == nil {
-		err = m.checkEarlierCAStepsDone(ctx, change)
-	}
-	if err != nil {
-		return admin.Plan{}, err
-	}
-	return admin.Plan{Steps: []string{
-		fmt.Sprintf("make %s %s", m.Name(), change.effect),
-		fmt.Sprintf("have the servers of %s load the changed files", m.Name()),
-	}}, nil
 }
 
 // ApplyCAStep applies a step to the running member, and waits up to a minute until it is in effect. file is the member's

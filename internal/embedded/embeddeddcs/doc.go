@@ -2,7 +2,7 @@
 // certificate authority (CA), and its configuration file. It is available on Linux only.
 //
 // [Open] returns the [Member] that a configuration file describes. Its operations follow the conventions of package
-// [github.com/pgregent/pgregent/ha/admin]: one that changes something also has a method that only returns its plan, and
+// [github.com/pgregent/pgregent/ha/admin]: one that needs a confirmation also has a method that only returns its plan, and
 // an error wraps one of that package's classes. No operation asks for confirmation. The warnings of its plan say what the
 // caller must make sure of.
 //

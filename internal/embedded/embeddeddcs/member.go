@@ -61,16 +61,6 @@ func (m *Member) DCSAddress() string {
 	return m.etcd.ConnectAddress
 }
 
-// NewClient returns a client for the member's cluster, which the caller must close. It reads the configuration file, the
-// passwords and the certificates again. The error wraps [admin.ErrInvalid].
-func (m *Member) NewClient() (*admin.Client, error) {
-	config, err := admin.LoadConfig(m.path, m.options)
-	if err != nil {
-		return nil, err
-	}
-	return admin.New(config)
-}
-
 func (m *Member) pkiDir() pki.Dir { return pki.Dir(m.file.PKI.Dir) }
 
 // checkIsMemberConfig returns an error unless the configuration is a member's own file. With any other, the checks for

@@ -72,25 +72,25 @@ func (m *machine) open() *embeddeddcs.Member {
 }
 
 func TestTokens(t *testing.T) {
-	ctx, member := t.Context(), newMachine(t).open()
-	client, err := member.NewClient()
+	ctx, m := t.Context(), newMachine(t)
+	member := m.open()
+	config, err := admin.LoadConfig(m.file, m.options)
+	require.NoError(t, err)
+	client, err := admin.New(config)
 	require.NoError(t, err)
 	defer func() { _ = client.Close() }()
 
 	_, _, err = member.CreateToken(ctx, embeddeddcs.TokenOptions{TTL: time.Millisecond})
 	require.ErrorIs(t, err, admin.ErrInvalid)
-	plan, err := member.PlanCreateToken(ctx, embeddeddcs.TokenOptions{})
-	require.NoError(t, err)
-	require.Len(t, plan.Steps, 1)
 	id, token, err := member.CreateToken(ctx, embeddeddcs.TokenOptions{WitnessOnly: true})
 	require.NoError(t, err)
 
-	plan, err = client.PlanRevokeToken(ctx, token)
+	plan, err := client.PlanRevokeToken(ctx, token)
 	require.NoError(t, err)
 	require.NotContains(t, plan.Steps[0], token)
 	tokens, err := client.Tokens(ctx)
 	require.NoError(t, err)
-	require.Len(t, tokens, 1, "the plans have changed nothing")
+	require.Len(t, tokens, 1, "the plan has changed nothing")
 	require.Equal(t, id, tokens[0].ID)
 	require.True(t, tokens[0].WitnessOnly)
 	require.WithinDuration(t, time.Now().Add(embeddeddcs.DefaultTokenTTL), tokens[0].Expires, time.Minute)
@@ -114,7 +114,7 @@ func TestRestoreLostSecrets(t *testing.T) {
 
 	require.NoError(t, os.RemoveAll(string(m.pki)))
 	member := m.open()
-	_, err = member.NewClient()
+	_, err = admin.LoadConfig(m.file, m.options)
 	require.ErrorIs(t, err, admin.ErrInvalid)
 	plan, err := member.PlanRestore(ctx, backup)
 	require.NoError(t, err)
@@ -132,11 +132,8 @@ func TestRestoreLostSecrets(t *testing.T) {
 
 func TestSetAddress(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
-	_, err := m.open().PlanSetAddress(ctx, "db1:8008")
+	_, err := m.open().SetAddress(ctx, "db1:8008")
 	require.ErrorIs(t, err, admin.ErrInvalid)
-	plan, err := m.open().PlanSetAddress(ctx, "127.0.0.2")
-	require.NoError(t, err)
-	require.NotEmpty(t, plan.Steps)
 
 	previous, err := m.open().SetAddress(ctx, "127.0.0.2")
 	require.NoError(t, err)
@@ -144,9 +141,9 @@ func TestSetAddress(t *testing.T) {
 	id, err := m.pki.Identity()
 	require.NoError(t, err)
 	require.Subset(t, id.Hosts, []string{"127.0.0.3", "127.0.0.2"})
-	plan, err = m.open().PlanSetAddress(ctx, "127.0.0.2")
+	previous, err = m.open().SetAddress(ctx, "127.0.0.2")
 	require.NoError(t, err)
-	require.Empty(t, plan.Steps)
+	require.Equal(t, "127.0.0.2", previous)
 }
 
 func TestClaimRequiresStoppedMember(t *testing.T) {
@@ -174,9 +171,9 @@ func TestUnsuitableConfiguration(t *testing.T) {
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
 	_, err = m.open().PlanRejoin(ctx, "127.0.0.3:1")
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
-	_, err = m.open().PlanCAStep(ctx, embeddeddcs.CATrust, m.file)
+	err = m.open().ApplyCAStep(ctx, embeddeddcs.CATrust, m.file, embeddeddcs.CAStepOptions{})
 	require.ErrorIs(t, err, admin.ErrInvalid)
-	_, err = m.open().PlanCreateCA(ctx, string(m.pki))
+	_, err = m.open().CreateCA(ctx, string(m.pki))
 	require.ErrorIs(t, err, admin.ErrInvalid)
 
 	m.options.DCSURL = "etcd3://elsewhere"

@@ -25,24 +25,9 @@ type RecoverOptions struct {
 	Progress admin.ProgressFunc
 }
 
-// RecoverResult describes the cluster after a recovery.
-type RecoverResult struct {
-	// CommitsWait reports whether commits wait until a standby has joined, because synchronous_mode_strict is on.
-	CommitsWait bool
-}
-
-// UnconfirmedLossError reports that [RecoverOptions.Lost] does not name all other members. It wraps [admin.ErrInvalid].
-type UnconfirmedLossError struct {
-	Members []string // all names that are required, sorted
-
-	err error
-}
-
-// Error returns a message that names the members.
-func (e *UnconfirmedLossError) Error() string { return e.err.Error() }
-
-// Unwrap returns [admin.ErrInvalid].
-func (e *UnconfirmedLossError) Unwrap() error { return admin.ErrInvalid }
+// UnconfirmedLossError reports that [RecoverOptions.Lost] does not name all other members. The command line does not
+// import package ops.
+type UnconfirmedLossError = ops.UnconfirmedLossError
 
 // PlanRecover returns the plan of [Member.Recover]. Its warnings name the lost members that could not be checked.
 func (m *Member) PlanRecover(ctx context.Context, o RecoverOptions) (admin.Plan, error) {
@@ -52,7 +37,7 @@ func (m *Member) PlanRecover(ctx context.Context, o RecoverOptions) (admin.Plan,
 	}
 	defer c.close()
 	plan, err := recovery.Plan(ctx)
-	return admin.Plan{Steps: plan.Steps, Warnings: plan.Warnings}, publicRecoveryError(err)
+	return admin.Plan{Steps: plan.Steps, Warnings: plan.Warnings}, err
 }
 
 // Recover makes the running member the only voter of an embedded DCS that has lost its majority, and then the leader. It
@@ -64,14 +49,13 @@ func (m *Member) PlanRecover(ctx context.Context, o RecoverOptions) (admin.Plan,
 //
 // If the error wraps [admin.ErrFailed] or [admin.ErrOutcomeUnknown], or the caller is killed, call Recover again. Until
 // then, failsafe_mode may be off.
-func (m *Member) Recover(ctx context.Context, o RecoverOptions) (RecoverResult, error) {
+func (m *Member) Recover(ctx context.Context, o RecoverOptions) (ops.RecoveryResult, error) {
 	recovery, c, err := m.newRecovery(o)
 	if err != nil {
-		return RecoverResult{}, err
+		return ops.RecoveryResult{}, err
 	}
 	defer c.close()
-	result, err := recovery.Run(ctx)
-	return RecoverResult(result), publicRecoveryError(err)
+	return recovery.Run(ctx)
 }
 
 func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *clusterConnection, error) {
@@ -96,14 +80,6 @@ func (m *Member) checkCanRecoverDCS() error {
 		return newError(admin.ErrRejected, "%w, which continues elsewhere; run pgregent member rejoin", embedded.ErrRemoved)
 	}
 	return nil
-}
-
-func publicRecoveryError(err error) error {
-	var unconfirmed *ops.UnconfirmedLossError
-	if errors.As(err, &unconfirmed) {
-		return &UnconfirmedLossError{Members: unconfirmed.Members, err: err}
-	}
-	return err
 }
 
 // HasQuorum implements ops.SurvivingMachine.

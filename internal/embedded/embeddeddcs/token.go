@@ -30,28 +30,6 @@ type TokenOptions struct {
 	Proxy bool
 }
 
-// PlanCreateToken returns the plan of [Member.CreateToken].
-func (m *Member) PlanCreateToken(ctx context.Context, o TokenOptions) (admin.Plan, error) {
-	_, c, err := m.prepareTokenCreation(ctx, o)
-	if err != nil {
-		return admin.Plan{}, err
-	}
-	c.close()
-	if o.Proxy {
-		step := "create a proxy token that does not expire"
-		if o.TTL != 0 {
-			step = fmt.Sprintf("create a proxy token that is valid for %v", o.TTL)
-		}
-		return admin.Plan{Steps: []string{step}}, nil
-	}
-	admitted := "members"
-	if o.WitnessOnly {
-		admitted = "witnesses"
-	}
-	step := fmt.Sprintf("create a token that admits %s for %v", admitted, cmp.Or(o.TTL, DefaultTokenTTL))
-	return admin.Plan{Steps: []string{step}}, nil
-}
-
 // CreateToken creates a token for pgregent join or for proxies, and returns it with its ID. The member must be a data member.
 //
 // Any number of machines can join with a join token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
