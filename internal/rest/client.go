@@ -114,10 +114,6 @@ const maxLargeResponseSize = 8 << 20
 // Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
 // positive, only that many of the latest are returned. Patroni members have no event log.
 func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (eventlog.Lines, error) {
-	u, err := api.EndpointURL(apiURL, "/events")
-	if err != nil {
-		return nil, err
-	}
 	query := url.Values{}
 	if !since.IsZero() {
 		query.Set("since", since.Format(time.RFC3339Nano))
@@ -125,14 +121,13 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 	if newest > 0 {
 		query.Set("newest", strconv.Itoa(newest))
 	}
-	u += "?" + query.Encode()
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, "/events", "?"+query.Encode())
 	if err != nil {
 		return nil, err
 	}
 	all, err := parseEventArray(text)
 	if code != http.StatusOK || err != nil {
-		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u, code, truncate(text))
+		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u+"?"+query.Encode(), code, truncate(text))
 	}
 	return all, nil
 }
@@ -156,11 +151,7 @@ func parseEventArray(text string) (eventlog.Lines, error) {
 // Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
 // support it.
 func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
-	u, err := api.EndpointURL(apiURL, "/overview")
-	if err != nil {
-		return o, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, "/overview", "")
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
 		err = fmt.Errorf("rest: %s: unexpected response to overview request: %d %s", u, code, truncate(text))
 	}
@@ -235,4 +226,13 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 		return "the password was not sent because the member does not use TLS; set restapi.certfile on it", res.StatusCode, nil
 	}
 	return string(b), res.StatusCode, nil
+}
+
+// get requests an endpoint whose response can be large. query is empty or begins with a question mark. It also returns the
+// URL of the endpoint, for error messages.
+func (c *Client) get(ctx context.Context, apiURL, path, query string) (u, text string, code int, err error) {
+	if u, err = api.EndpointURL(apiURL, path); err == nil {
+		text, code, err = c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
+	}
+	return u, text, code, err
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
@@ -28,11 +27,7 @@ func (a *API) getComparison(x *exchange) *textResponse {
 // that, for example because it runs Patroni.
 func (c *Client) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
 	var result api.Comparison
-	u, err := api.EndpointURL(apiURL, api.ComparisonPath)
-	if err != nil {
-		return result, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, api.ComparisonPath, "")
 	if err != nil {
 		return result, err
 	}

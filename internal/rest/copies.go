@@ -70,11 +70,7 @@ func copyEndpoints() []Endpoint {
 
 // Copies returns a member's copies. A member that cannot restore backups has none.
 func (c *Client) Copies(ctx context.Context, apiURL string) (list api.Copies, err error) {
-	u, err := api.EndpointURL(apiURL, api.CopiesPath)
-	if err != nil {
-		return list, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxLargeResponseSize)
+	_, text, code, err := c.get(ctx, apiURL, api.CopiesPath, "")
 	if err != nil || code == http.StatusNotImplemented {
 		return list, err
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"sync"
 	"time"
 
@@ -174,11 +173,7 @@ func (c *Client) ObservedDiagnostics(ctx context.Context, apiURL string) (Diagno
 
 func (c *Client) fetchDiagnostics(ctx context.Context, apiURL, query string) (Diagnostics, error) {
 	var d Diagnostics
-	u, err := api.EndpointURL(apiURL, "/diagnostics")
-	if err != nil {
-		return d, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, "/diagnostics", query)
 	if err != nil {
 		return d, err
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -90,11 +89,7 @@ func (c *Client) ReplicationProbes(ctx context.Context, apiURL string) (api.Prob
 
 func (c *Client) fetchProbes(ctx context.Context, apiURL, query string) (api.Probes, error) {
 	var result api.Probes
-	u, err := api.EndpointURL(apiURL, api.ProbesPath)
-	if err != nil {
-		return result, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, api.ProbesPath, query)
 	if err != nil {
 		return result, err
 	}

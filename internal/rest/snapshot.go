@@ -13,7 +13,6 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -124,11 +123,7 @@ func (c *Client) ReadDCS(ctx context.Context, apiURL string) (DCSSnapshot, error
 }
 
 func (c *Client) fetchSnapshot(ctx context.Context, apiURL, query string) (s DCSSnapshot, err error) {
-	u, err := api.EndpointURL(apiURL, "/store")
-	if err != nil {
-		return s, err
-	}
-	text, code, err := c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
+	u, text, code, err := c.get(ctx, apiURL, "/store", query)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &s) != nil) {
 		err = &ResponseError{URL: u, Code: code, Text: text}
 	}
