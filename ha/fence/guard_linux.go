@@ -146,7 +146,7 @@ func runGuard(dir string) error {
 	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incomingRequest, 16),
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
-	g.state = guardapi.State{Version: guardapi.ProtocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
+	g.state = guardapi.State{Version: guardapi.ProtocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: osproc.BootID()}
 	// A full disk must not keep the member down. If this guard's ID is not saved, a later guard merely fails to
 	// recognize a paused lease of this one as its own, and does not take it over.
 	if g.state.PreviousNonces, err = appendGuardNonce(dir, g.state.Nonce); err != nil {
@@ -204,11 +204,6 @@ func appendGuardNonce(dir, nonce string) (earlier []string, err error) {
 		return earlier, err
 	}
 	return earlier, atomicfile.Sync(dir)
-}
-
-func bootID() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
 }
 
 func listenForAgents(dir string) (*net.UnixListener, error) {

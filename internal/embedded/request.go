@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // StartAction is what a StartRequest asks for.
@@ -93,16 +94,11 @@ func RestartAsOnlyVoter(ctx context.Context, c Config, validity time.Duration) e
 	if err := checkCanForceNewCluster(c); err != nil {
 		return err
 	}
-	request := StartRequest{Action: ActionForceNewCluster, Expires: time.Now().Add(validity), BootID: bootID()}
+	request := StartRequest{Action: ActionForceNewCluster, Expires: time.Now().Add(validity), BootID: osproc.BootID()}
 	if err := WriteStartRequest(c, request); err != nil {
 		return err
 	}
 	return StopServer(ctx, c)
-}
-
-func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, only the expiry applies
-	return strings.TrimSpace(string(id))
 }
 
 func checkCanForceNewCluster(c Config) error {
@@ -164,7 +160,7 @@ func WriteStartRequest(c Config, r StartRequest) error { return writeJSON(c.requ
 // PendingStartRequest returns the request that has not been carried out yet. Its Action is empty if there is none.
 func PendingStartRequest(c Config) (r StartRequest, err error) {
 	err = readJSON(c.requestFile(), &r)
-	if !r.Expires.IsZero() && (time.Now().After(r.Expires) || r.BootID != bootID()) {
+	if !r.Expires.IsZero() && (time.Now().After(r.Expires) || r.BootID != osproc.BootID()) {
 		return StartRequest{}, err
 	}
 	return r, err

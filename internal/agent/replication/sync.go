@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -510,10 +511,10 @@ func (c *Sync) eligibleStandbys() []eligibleStandby {
 		return slices.Index([]string{"sync", "quorum", "potential", "async"}, s.SyncState)
 	}
 	slices.SortFunc(all, func(a, b eligibleStandby) int {
-		return cmp.Or(compareTrueLast(a.unpromotable, b.unpromotable),
-			compareTrueLast(a.stalled, b.stalled),
-			compareTrueLast(a.diskFull, b.diskFull), // The promotion of a standby with a full disk would probably fail.
-			compareTrueLast(a.degraded, b.degraded),
+		return cmp.Or(policy.CompareTrueLast(a.unpromotable, b.unpromotable),
+			policy.CompareTrueLast(a.stalled, b.stalled),
+			policy.CompareTrueLast(a.diskFull, b.diskFull), // The promotion of a standby with a full disk would probably fail.
+			policy.CompareTrueLast(a.degraded, b.degraded),
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
 	})
@@ -529,16 +530,6 @@ func (c *Sync) commitLSNSelector() func(postgres.Walsender) wal.LSN {
 		return func(s postgres.Walsender) wal.LSN { return s.Written }
 	}
 	return func(s postgres.Walsender) wal.LSN { return s.Flushed }
-}
-
-func compareTrueLast(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
 }
 
 // memberByApplicationName returns the running member that streams under the given application_name.

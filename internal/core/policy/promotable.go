@@ -177,6 +177,9 @@ func compareCandidates(a, b Peer, site string) int {
 		compareTrueFirst(!a.InRecovery, !b.InRecovery), replayed, cmp.Compare(a.Name, b.Name))
 }
 
+// CompareTrueLast is a comparison function that sorts false before true.
+func CompareTrueLast(a, b bool) int { return compareTrueFirst(b, a) }
+
 func compareTrueFirst(a, b bool) int {
 	switch {
 	case a == b:

@@ -77,7 +77,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 	})
 	w.afterFailure = cluster.FromSnapshot(w.snap)
 	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
-		return cmp.Or(compareFalseFirst(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
+		return cmp.Or(policy.CompareTrueLast(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
 	w.recordBrokenLinks()
 	w.recordLostDCSVoters(EmbeddedDCSVoters(snap))
@@ -444,15 +444,4 @@ func (s *simMember) failsafeStatus() api.FailsafeStatus {
 // wouldGrantToLeaseHolder reports whether a pgregent member would give the current lease holder a grant.
 func (s *simMember) wouldGrantToLeaseHolder() bool {
 	return !s.failsafeStatus().NoVote && !s.failsafeStatus().RefusesHolder
-}
-
-// compareFalseFirst is a comparison function that sorts false before true.
-func compareFalseFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
 }

@@ -90,7 +90,7 @@ type commitStall struct {
 // must hold for whichever candidate wins.
 func (s commitStall) isWorseThan(other commitStall) bool {
 	return cmp.Or(
-		compareFalseFirst(s.blockedReason != "", other.blockedReason != ""),
+		policy.CompareTrueLast(s.blockedReason != "", other.blockedReason != ""),
 		cmp.Compare(len(s.heldStandbys), len(other.heldStandbys)),
 		cmp.Compare(max(s.duration, s.minOutage), max(other.duration, other.minOutage)),
 	) > 0
@@ -238,7 +238,7 @@ func (w *simulation) syncTarget(leader string, mode dynconfig.CrossSiteMode) syn
 	}
 	voters := w.beforeFailure.Sync.Standbys
 	slices.SortStableFunc(standbys, func(a, b syncrep.Standby) int { // Current synchronous standbys are preferred.
-		return compareFalseFirst(!slices.Contains(voters, a.Name), !slices.Contains(voters, b.Name))
+		return policy.CompareTrueLast(!slices.Contains(voters, a.Name), !slices.Contains(voters, b.Name))
 	})
 	primary, _ := w.beforeFailure.Member(leader)
 	placement := syncrep.Placement{Mode: mode, LeaderSite: primary.Site}
