@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -105,100 +104,63 @@ func (m Member) hasFailedProbe(kinds ...feature.ProbeKind) bool {
 	})
 }
 
+// probeReport says how the failure of a kind of probe is reported.
+type probeReport struct {
+	code    problem.Code
+	attempt string // TARGETS stands for the databases or members that were probed
+	verb    string
+}
+
+var probeReports = map[feature.ProbeKind]probeReport{
+	feature.ProbeCommit:      {problemcode.CommitFailed, "a commit", "failed"},
+	feature.ProbeWritable:    {problemcode.DatabaseReadOnly, "a write in database TARGETS", "failed"},
+	feature.ProbeLogin:       {problemcode.DatabaseUnavailable, "a new session", "failed"},
+	feature.ProbeLocks:       {problemcode.LockHeld, "access to the tables in database TARGETS", "is blocked"},
+	feature.ProbeLogged:      {problemcode.UnloggedTables, "the replication of database TARGETS", "is incomplete"},
+	feature.ProbeConfigFiles: {problemcode.ConfigFileInvalid, "a reload or restart of PostgreSQL", "would fail"},
+	feature.ProbeStart:       {problemcode.RestartWouldFail, "a dry run of the next start of PostgreSQL", "failed"},
+	feature.ProbeSocket:      {problemcode.DatabaseUnavailable, "a connection through the Unix socket", "would fail"},
+	feature.ProbeLanguage:    {problemcode.DatabaseUnavailable, "PL/pgSQL, without which a failover waits for the lease to expire,", "failed"},
+	feature.ProbeLockFile:    {problemcode.RestartWouldFail, "a reload or promotion", "would fail"},
+	feature.ProbeWAL:         {problemcode.RestartWouldFail, "a promotion or crash recovery", "would fail"},
+	feature.ProbeProcesses:   {problemcode.ProcessSuspended, "a part of PostgreSQL", "is not running"},
+	feature.ProbePermissions: {problemcode.PathUnwritable, "access to PostgreSQL's files", "would fail"},
+	feature.ProbeReplication: {problemcode.ReplicationFailed, "a replication connection to TARGETS", "failed"},
+	feature.ProbeRewind:      {problemcode.RewindImpossible, "pg_rewind from TARGETS", "would fail"},
+	api.ProbeGuard:           {problemcode.ProcessSuspended, "a request to the guard, which starts and promotes PostgreSQL,", "failed"},
+	api.ProbeState:           {problemcode.StateNotWritable, "a write to the state directory", "failed"},
+	api.ProbeAPI:             {problemcode.LinkBroken, "a request to the REST API of TARGETS", "failed"},
+	api.ProbeDCSPeer:         {problemcode.LinkBroken, "a connection to the embedded DCS on TARGETS", "failed"},
+	api.ProbeRoute:           {problemcode.RouteBroken, "the route to the primary through TARGETS", "failed"},
+}
+
 func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
+	report, ok := probeReports[g.Kind]
+	if !ok { // The member runs a later version.
+		report = probeReport{problemcode.NotTested, fmt.Sprintf("the probe %q", g.Kind), "failed"}
+	}
 	slices.Sort(g.targets)
 	targets := abbreviateList(g.targets)
-	var code problem.Code
-	var severity Severity // if it is not that of the code
-	var attempt string
-	verb := " failed: "
+	attempt := strings.Replace(report.attempt, "TARGETS", targets, 1)
+	code, severity := report.code, severityOf(report.code)
 	switch g.Kind {
-	case feature.ProbeCommit:
-		code = problemcode.CommitFailed
-		attempt = "a commit"
-	case feature.ProbeWritable:
-		code = problemcode.DatabaseReadOnly
-		attempt = "a write in database " + targets
 	case feature.ProbeLogin:
-		code = problemcode.DatabaseUnavailable
-		attempt = "a new session"
 		if targets != "" {
 			attempt += " in database " + targets
 		}
 		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
 			severity = Warning
 		}
-	case feature.ProbeLocks:
-		code = problemcode.LockHeld
-		attempt = "access to the tables in database " + targets
-		verb = " is blocked: "
+	case feature.ProbeSocket, feature.ProbeLanguage: // Other sessions still work.
+		severity = Warning
 	case feature.ProbeLogged:
-		code = problemcode.UnloggedTables
-		attempt = "the replication of database " + targets
-		verb = " is incomplete: "
 		if g.Outcome == feature.ProbeFailed {
 			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
 		}
-	case feature.ProbeConfigFiles:
-		code = problemcode.ConfigFileInvalid
-		attempt = "a reload or restart of PostgreSQL"
-		verb = " would fail: "
-	case feature.ProbeStart:
-		code = problemcode.RestartWouldFail
-		attempt = "a dry run of the next start of PostgreSQL"
-	case feature.ProbeSocket:
-		severity = Warning
-		code = problemcode.DatabaseUnavailable
-		attempt = "a connection through the Unix socket"
-		verb = " would fail: "
-	case feature.ProbeLanguage:
-		severity = Warning
-		code = problemcode.DatabaseUnavailable
-		attempt = "PL/pgSQL, without which a failover waits for the lease to expire,"
-	case feature.ProbeLockFile:
-		code = problemcode.RestartWouldFail
-		attempt = "a reload or promotion"
-		verb = " would fail: "
-	case feature.ProbeWAL:
-		code = problemcode.RestartWouldFail
-		attempt = "a promotion or crash recovery"
-		verb = " would fail: "
-	case feature.ProbeProcesses:
-		code = problemcode.ProcessSuspended
-		attempt = "a part of PostgreSQL"
-		verb = " is not running: "
-	case api.ProbeGuard:
-		code = problemcode.ProcessSuspended
-		attempt = "a request to the guard, which starts and promotes PostgreSQL,"
-	case feature.ProbePermissions:
-		code = problemcode.PathUnwritable
-		attempt = "access to PostgreSQL's files"
-		verb = " would fail: "
-	case api.ProbeState:
-		code = problemcode.StateNotWritable
-		attempt = "a write to the state directory"
 	case feature.ProbeReplication:
-		code = problemcode.ReplicationFailed
-		attempt = "a replication connection to " + targets
 		e.dropDuplicatePasswordFindings(g)
-	case feature.ProbeRewind:
-		code = problemcode.RewindImpossible
-		attempt = "pg_rewind from " + targets
-		verb = " would fail: "
-	case api.ProbeAPI:
-		code = problemcode.LinkBroken
-		attempt = "a request to the REST API of " + targets
-	case api.ProbeDCSPeer:
-		code = problemcode.LinkBroken
-		attempt = "a connection to the embedded DCS on " + targets
-	case api.ProbeRoute:
-		code = problemcode.RouteBroken
-		attempt = "the route to the primary through " + targets
-	default: // The member runs a later version.
-		code = problemcode.NotTested
-		attempt = fmt.Sprintf("the probe %q", g.Kind)
 	}
-	cause := attempt + verb + g.Error
+	cause := attempt + " " + report.verb + ": " + g.Error
 	if g.Outcome != feature.ProbeFailed {
 		severity = Unknown
 		code = problemcode.NotTested
@@ -212,7 +174,7 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		return
 	}
 	for _, member := range g.members {
-		e.addFindingAs(cmp.Or(severity, severityOf(code)), code, member, cause, g.Remedy)
+		e.addFindingAs(severity, code, member, cause, g.Remedy)
 	}
 }
 
