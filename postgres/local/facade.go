@@ -159,3 +159,7 @@ func (s *Server) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) []string {
 	return shutdown.Expedite(ctx, s.cfg.DataDir, plan, s.log)
 }
+
+// MarkCertificateChanged makes the next Configure reload a running server, so that it reads its TLS files again. Without it,
+// the Server notices a change of the files within about ten seconds. It is safe for concurrent use.
+func (s *Server) MarkCertificateChanged() { s.certificates.MarkChanged() }

@@ -89,10 +89,8 @@ var _ postgres.Controller = (*Server)(nil)
 type Feature func(any)
 
 // Open validates the configuration and the PostgreSQL programs, and returns a Server with the given features. It changes
-// nothing, and the data directory may be missing.
-//
-// It runs "postgres --version" and returns within seconds. Errors name the Config field and
-// the remedy. On systems other than Linux, the error matches [errors.ErrUnsupported].
+// nothing, and the data directory may be missing. It runs "postgres --version" and returns within seconds. Errors name
+// the Config field and the remedy. On systems other than Linux, the error matches [errors.ErrUnsupported].
 func Open(cfg Config, features ...Feature) (*Server, error) {
 	if !osproc.Supported {
 		return nil, fmt.Errorf("local: manage a PostgreSQL server: %w", osproc.ErrUnsupported)
