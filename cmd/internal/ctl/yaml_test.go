@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/format/yaml11"
 )
 
-// TestYAML checks that values read back as they do from Python's output. The text is also the same as Python's, unless
-// that folds a line, or has a long key or an unusual character. testdata/python.py generates the cases.
+// TestYAML checks that values survive a round trip. The text is also the same as Python's, unless that
+// folds a line, or has a long key or an unusual character. testdata/python.py generates the cases.
 func TestYAML(t *testing.T) {
 	b, err := os.ReadFile("testdata/python.jsonl")
 	require.NoError(t, err)
@@ -29,11 +29,9 @@ func TestYAML(t *testing.T) {
 		d.UseNumber()
 		require.NoError(t, d.Decode(&c))
 		for python, ours := range map[string]string{c.Block: FormatYAML(c.Value), c.Flow: yamlFlow(c.Value)} {
-			want, _, err := yaml11.Read([]byte(python), true)
-			require.NoError(t, err, "%d: %s", n, python)
 			got, _, err := yaml11.Read([]byte(ours), true)
 			require.NoError(t, err, "%d: %s", n, ours)
-			require.Equal(t, want, got, "%d: %s", n, ours)
+			assert.Equal(t, c.JSON, pythonJSON(got), "%d: %s", n, ours)
 			if !writtenDifferently.MatchString(c.JSON) && !longLine.MatchString(python) {
 				assert.Equal(t, python, ours, "%d: %q", n, c.Value)
 			}
