@@ -117,7 +117,7 @@ func (r *backedUpRig) queryCopy(c feature.Copy, sql string) string {
 // reopen replaces the Server, as a restart of the agent does.
 func (r *backedUpRig) reopen() {
 	r.must(r.Close())
-	r.createComponents()
+	r.recreateComponents()
 }
 
 func (r *backedUpRig) now() time.Time {

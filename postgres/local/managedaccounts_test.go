@@ -70,7 +70,7 @@ func TestManagedRolesAreRepaired(t *testing.T) {
 	r, settings := newManagedPrimary(t)
 	clock := r.cfg.Now()
 	r.cfg.Now = func() time.Duration { return clock }
-	r.createComponents()
+	r.recreateComponents()
 	settings.UseRewind = true
 	_, err := r.Configure(t.Context(), settings, postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)
@@ -115,7 +115,7 @@ func TestAgentDatabaseIsRestored(t *testing.T) {
 	r, settings := newManagedPrimary(t)
 	clock := r.cfg.Now()
 	r.cfg.Now = func() time.Duration { return clock }
-	r.createComponents()
+	r.recreateComponents()
 	settings.UseRewind = true
 	_, err := r.Configure(t.Context(), settings, postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/copies"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/internal/probe"
@@ -164,4 +165,11 @@ func (r *rig) sql(statement string) string {
 func (r *rig) reconfigure(change func(*Config)) {
 	change(&r.cfg)
 	r.createDataComponents()
+}
+
+// recreateComponents applies a change of r.cfg, and discards the state of all components and features.
+func (r *rig) recreateComponents() {
+	r.createComponents()
+	r.attachFeatures(allFeatures, datadir.UpgradeRecord{})
+	r.use(r.Server)
 }

@@ -28,7 +28,7 @@ func TestSocketFallback(t *testing.T) {
 	require.NoError(t, err)
 	defer unresponsive.Close()
 	r.listenHosts = []string{"127.0.0.2"}
-	r.createComponents()
+	r.recreateComponents()
 	require.Equal(t, "1", r.sql("SELECT 1"))
 }
 
