@@ -39,15 +39,15 @@ const remedyBootstrap = "correct the cause and restart the agent"
 func (t *tasks) reportDataProblems() {
 	switch missing := t.server.Incomplete; {
 	case missing != "":
-		t.problems.Set(problemcode.DataDirIncomplete,
+		t.Problems.Set(problemcode.DataDirIncomplete,
 			"the data directory is incomplete ("+missing+"), so this member is not started, promoted or cloned from",
 			"mount the missing file system, or run `pgregent reinit` if its files are lost")
-	case t.problems.Has(problemcode.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
-		t.problems.Clear(problemcode.DataDirIncomplete)
+	case t.Problems.Has(problemcode.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
+		t.Problems.Clear(problemcode.DataDirIncomplete)
 		t.LastOutcome.retries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
-		t.problems.ReplaceForSource(component.SourceDataTask, nil)
+		t.Problems.ReplaceForSource(component.SourceDataTask, nil)
 	}
 }
 
@@ -69,7 +69,7 @@ func (t *tasks) reportDataTaskError(ended *task) {
 		}
 		found = append(found, p)
 	}
-	t.problems.ReplaceForSource(component.SourceDataTask, found)
+	t.Problems.ReplaceForSource(component.SourceDataTask, found)
 }
 
 // reportAbandonedBootstrap publishes why this node no longer tries to create the cluster, until the cluster exists.

@@ -13,10 +13,10 @@ const droppedRequestRetention = 10 * time.Minute
 // reportDroppedRequest reports a request that was accepted and cannot be carried out. Its sender no longer waits for an
 // answer, so it is shown as a problem of the member.
 func (w *requests) reportDroppedRequest(code problem.Code, cause string) {
-	w.droppedAt = w.host.Now()
-	w.problems.Set(code, cause, "repeat the request if it is still needed")
+	w.droppedAt = w.Host.Now()
+	w.Problems.Set(code, cause, "repeat the request if it is still needed")
 }
 
 func (w *requests) clearDroppedRequest() {
-	w.problems.Clear(problemcode.RestartDropped, problemcode.ReinitDropped)
+	w.Problems.Clear(problemcode.RestartDropped, problemcode.ReinitDropped)
 }

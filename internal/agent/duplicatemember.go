@@ -23,17 +23,17 @@ const (
 
 // detectDuplicateMember checks whether another session has overwritten the member key that this node wrote.
 func (t *publisher) detectDuplicateMember(m cluster.Member, session string) {
-	r, now := &t.duplicateMember, t.host.Now()
-	switch ownVersion, wrote := t.lastWriteByKey[cluster.MembersPrefix+t.self.Name]; {
+	r, now := &t.duplicateMember, t.Host.Now()
+	switch ownVersion, wrote := t.lastWriteByKey[cluster.MembersPrefix+t.Self.Name]; {
 	case wrote && ownVersion.Session == session && m.Session != "" && m.Session != session && m.Key.Version != r.lastKeyVersion:
 		r.lastKeyVersion, r.writeCount, r.lastWriteAt = m.Key.Version, r.writeCount+1, now
 		if r.writeCount >= duplicateWriteThreshold {
-			t.problems.Set(problemcode.DuplicateMember,
-				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.self.Name, t.self.Scope),
+			t.Problems.Set(problemcode.DuplicateMember,
+				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.Self.Name, t.Self.Scope),
 				"stop one of the two nodes and give it another name")
 		}
 	case r.writeCount > 0 && now-r.lastWriteAt >= duplicateProblemRetention:
 		*r = duplicateMemberDetector{}
-		t.problems.Clear(problemcode.DuplicateMember)
+		t.Problems.Clear(problemcode.DuplicateMember)
 	}
 }

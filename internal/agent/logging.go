@@ -104,7 +104,7 @@ func (r *report) logDecision(v policy.View, d policy.Decision) {
 	if v.Lease.Open {
 		args = append(args, "epoch", v.Lease.Epoch)
 	}
-	r.log.Log(context.Background(), level, decisionMessages[d.Reason], args...)
+	r.Log.Log(context.Background(), level, decisionMessages[d.Reason], args...)
 }
 
 // logActionError logs a failed action. Losing a compare-and-swap to another member is normal, except in a renewal.
@@ -164,22 +164,22 @@ func taskAttrs(t *task) []any {
 
 func (t *tasks) logTaskStart(started *task) {
 	if taskMessages[started.kind] == "" {
-		t.log.Debug("task started", taskAttrs(started)...)
+		t.Log.Debug("task started", taskAttrs(started)...)
 		return
 	}
-	t.log.Info("task started", taskAttrs(started)...)
+	t.Log.Info("task started", taskAttrs(started)...)
 }
 
 func (t *tasks) logTaskResult(ended *task, took time.Duration, err error) {
 	args := append(taskAttrs(ended), "duration", took.Round(time.Millisecond))
 	switch message := taskSuccessMessage(ended); {
 	case errors.Is(err, context.Canceled):
-		t.log.Info("task canceled", append(args, "error", err)...)
+		t.Log.Info("task canceled", append(args, "error", err)...)
 	case err != nil:
-		t.log.Warn("task failed", append(args, "error", err)...)
+		t.Log.Warn("task failed", append(args, "error", err)...)
 	case message != "":
-		t.log.Info(message, args[2:]...)
+		t.Log.Info(message, args[2:]...)
 	default:
-		t.log.Debug("task completed", args...)
+		t.Log.Debug("task completed", args...)
 	}
 }

@@ -21,8 +21,7 @@ import (
 
 // overviewCache holds the last overview, so that many clients cost no more than one.
 type overviewCache struct {
-	self     component.Identity
-	host     sched.Host
+	component.Env
 	store    *dcsstate.Store
 	peers    *peers.Poller
 	eventLog *journal.Log
@@ -39,8 +38,7 @@ type overviewCache struct {
 func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Poller, eventLog *journal.Log,
 	monitor *verdictMonitor) *overviewCache {
 	return &overviewCache{
-		self:     env.Self,
-		host:     env.Host,
+		Env:      env,
 		store:    store,
 		peers:    peers,
 		eventLog: eventLog,
@@ -56,18 +54,18 @@ const (
 
 // get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
 func (c *overviewCache) get(ctx context.Context) (overview.Overview, error) {
-	if !c.refreshing && (!c.hasOverview || c.host.Now()-c.computedAt >= overviewMaxAge) {
+	if !c.refreshing && (!c.hasOverview || c.Host.Now()-c.computedAt >= overviewMaxAge) {
 		c.refreshing = true
-		c.host.Go(func() {
+		c.Host.Go(func() {
 			next, err := c.compute(context.WithoutCancel(ctx))
 			forecast.CopyLastContactTimes(next.Members, c.lastOverview)
 			c.lastOverview, c.lastErr = next, err
-			c.computedAt = c.host.Now()
+			c.computedAt = c.Host.Now()
 			c.hasOverview = true
 			c.refreshing = false
 		})
 	}
-	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.refreshing }) {
+	if !c.Host.Await(ctx, sched.NoTimeout, func() bool { return !c.refreshing }) {
 		return overview.Overview{}, ctx.Err()
 	}
 	return c.lastOverview, c.lastErr
@@ -75,7 +73,7 @@ func (c *overviewCache) get(ctx context.Context) (overview.Overview, error) {
 
 // expireEventCache frees the cached events when no overview has been requested for overviewRetention.
 func (c *overviewCache) expireEventCache() {
-	if c.hasOverview && !c.refreshing && c.host.Now()-c.computedAt >= overviewRetention {
+	if c.hasOverview && !c.refreshing && c.Host.Now()-c.computedAt >= overviewRetention {
 		c.eventCache = journal.Cache{}
 		c.hasOverview = false
 		c.lastOverview.Leaderships, c.lastOverview.Outages = nil, nil
@@ -88,7 +86,7 @@ func (c *overviewCache) compute(ctx context.Context) (o overview.Overview, err e
 	if c.store.ReadErr != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
 	}
-	call, cancel := c.host.WithTimeout(ctx, limit)
+	call, cancel := c.Host.WithTimeout(ctx, limit)
 	defer cancel()
 	snap, dcsErr := c.store.Read(call)
 	dcsDown := dcsErr != nil
@@ -102,14 +100,14 @@ func (c *overviewCache) compute(ctx context.Context) (o overview.Overview, err e
 	statuses := c.monitor.pollAllMembers(ctx, state)
 	c.fetchEvents(ctx, state.KnownMembers(true), statuses)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
-	now, report, cached := c.host.Date(), c.eventCache.LastReport, c.eventCache.Clone()
+	now, report, cached := c.Host.Date(), c.eventCache.LastReport, c.eventCache.Clone()
 	rebuild := c.eventCache.ChangedSinceReport || report.Outages == nil
-	err = sched.CallErr(c.host, func() error {
+	err = sched.CallErr(c.Host, func() error {
 		return sched.RecoverPanic(func() error {
 			if rebuild {
 				report = forecast.NewHistory(cached.AllEvents(), now)
 			}
-			o = forecast.LocalOverview(c.self.Scope, c.self.Name, snap, statuses, dcsDown, &report, now)
+			o = forecast.LocalOverview(c.Self.Scope, c.Self.Name, snap, statuses, dcsDown, &report, now)
 			return nil
 		})
 	})
@@ -134,27 +132,27 @@ func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Membe
 			continue
 		}
 		left++
-		c.host.Go(func() {
-			call, cancel := c.host.WithTimeout(ctx, component.PeerTimeout)
+		c.Host.Go(func() {
+			call, cancel := c.Host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			fetch := func(since time.Time, newest int) (eventlog.Lines, error) {
 				return c.memberEvents(call, members[at], since, newest)
 			}
-			if c.eventCache.Update(c.host, a.Member, fetch) == nil {
+			if c.eventCache.Update(c.Host, a.Member, fetch) == nil {
 				a.Events = []events.Event{}
 			}
 			left--
 		})
 	}
-	c.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
+	c.Host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
 }
 
 // memberEvents returns a member's events since the given time. The local ones are read from disk, without blocking the
 // loop.
 func (c *overviewCache) memberEvents(ctx context.Context, m cluster.Member,
 	since time.Time, newest int) (eventlog.Lines, error) {
-	if m.Name == c.self.Name {
-		return sched.CallUserCode(ctx, c.host, 0, func() (eventlog.Lines, error) { return c.eventLog.EventsSince(since, newest), nil })
+	if m.Name == c.Self.Name {
+		return sched.CallUserCode(ctx, c.Host, 0, func() (eventlog.Lines, error) { return c.eventLog.EventsSince(since, newest), nil })
 	}
 	return c.peers.Client.Events(ctx, m.APIURL, since, newest)
 }

@@ -63,7 +63,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 func (t *tasks) trackPromotionProgress() {
 	stalled, slow := "", ""
 	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.hasReturned && c.askedToConfirm {
-		now := t.host.Now()
+		now := t.Host.Now()
 		if c.replayAdvancedAt == 0 || t.server.Replayed > c.replayLSN {
 			c.replayLSN = t.server.Replayed
 			c.replayAdvancedAt = now
@@ -76,8 +76,8 @@ func (t *tasks) trackPromotionProgress() {
 			slow = "promotion is waiting for WAL replay, which is making progress"
 		}
 	}
-	t.problems.Set(problemcode.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
-	t.problems.Set(problemcode.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
+	t.Problems.Set(problemcode.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
+	t.Problems.Set(problemcode.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
 }
 
 // promotionStalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own

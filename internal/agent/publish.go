@@ -12,7 +12,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
@@ -27,9 +26,7 @@ import (
 // publisher remembers what this node last wrote to the DCS and sent to the callbacks, so that only changes are
 // published.
 type publisher struct {
-	self     component.Identity
-	host     sched.Host
-	problems *component.Problems
+	component.Env
 
 	isBootstrapping func() bool // see Node.isBootstrapping
 
@@ -45,9 +42,7 @@ type publisher struct {
 
 func newPublisher(env component.Env, runner *callbackrunner.Runner, isBootstrapping func() bool) *publisher {
 	return &publisher{
-		self:            env.Self,
-		host:            env.Host,
-		problems:        env.Problems,
+		Env:             env,
 		isBootstrapping: isBootstrapping,
 		callbacks:       runner,
 		lastWriteByKey:  map[string]dcs.Op{},
@@ -83,8 +78,8 @@ func (t *publisher) notifyCallbacks(action callbacks.Action, role string, epoch 
 		t.notifiedRole = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
-	t.callbacks.Notify(callbacks.Event{Action: action, Role: callbacks.Role(role), Scope: t.self.Scope,
-		Member: t.self.Name, Epoch: epoch})
+	t.callbacks.Notify(callbacks.Event{Action: action, Role: callbacks.Role(role), Scope: t.Self.Scope,
+		Member: t.Self.Name, Epoch: epoch})
 }
 
 // markClonedFromRemote records that this process cloned the data from a remote cluster.

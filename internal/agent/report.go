@@ -15,7 +15,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/journal"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
@@ -26,10 +25,7 @@ import (
 
 // report holds the node's published status and recent decisions, which any goroutine may read.
 type report struct {
-	host     sched.Host
-	log      *slog.Logger
-	problems *component.Problems
-	counters component.Counters
+	component.Env
 
 	current  atomic.Pointer[api.Report]
 	replaced chan struct{}        // the channel Replaced of current
@@ -43,10 +39,7 @@ type report struct {
 
 func newReport(env component.Env) *report {
 	return &report{
-		host:     env.Host,
-		log:      env.Log,
-		problems: env.Problems,
-		counters: env.Counters,
+		Env: env,
 	}
 }
 
@@ -101,7 +94,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
 	n.lease.ReportDCSWriteFailures()
-	n.problems.ReplaceForSource(component.SourceDCS, n.store.Problems())
+	n.problems.ReplaceForSource(component.SourceDCS, n.store.Client.Problems())
 	n.problems.ReplaceForSource(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
 	n.problems.Set(problemcode.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
@@ -238,8 +231,8 @@ func actionNames(as []policy.Action) []string {
 // recordDecision stores a decision record.
 func (r *report) recordDecision(q recording.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *api.Operation) {
-	took := r.host.Now() - began
-	r.counters.RecordOperation("loop_cycles_total", "loop_seconds_total", "", took, nil)
+	took := r.Host.Now() - began
+	r.Counters.RecordOperation("loop_cycles_total", "loop_seconds_total", "", took, nil)
 	record := api.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
 		Outcome: failed, Duration: took, View: q.View, Operation: ended,
@@ -295,7 +288,7 @@ func (r *decisionRing) all() []api.DecisionRecord {
 // replaces the report.
 func (r *report) reportWaitingForDCS(err error) {
 	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
-	r.log.Warn("waiting for the DCS", "error", cause)
+	r.Log.Warn("waiting for the DCS", "error", cause)
 	problems := []problem.Problem{{
 		Code:   problemcode.DCSUnreachable,
 		Cause:  "PostgreSQL is not started until the DCS responds: " + cause,

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"strings"
 	"time"
 
@@ -19,12 +18,9 @@ import (
 
 // requests holds the operators' pending requests. They are not persisted.
 type requests struct {
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
-	problems *component.Problems
-	config   *settings.Config
-	server   *pgserver.Server
+	component.Env
+	config *settings.Config
+	server *pgserver.Server
 
 	pendingRestart   *pendingRestart
 	ScheduledRestart *scheduledRestart
@@ -36,12 +32,9 @@ type requests struct {
 
 func newRequests(env component.Env, config *settings.Config, server *pgserver.Server) *requests {
 	return &requests{
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
-		problems: env.Problems,
-		config:   config,
-		server:   server,
+		Env:    env,
+		config: config,
+		server: server,
 	}
 }
 
@@ -75,7 +68,7 @@ func (w *requests) addToView(v *policy.View) {
 	if r := w.ScheduledRestart; r != nil {
 		started := w.server.PostmasterStart
 		v.Scheduled = &policy.RestartRequest{
-			In: r.At.Sub(w.host.Date()), Role: r.Role, BelowVersion: r.Below, Pending: r.Pending,
+			In: r.At.Sub(w.Host.Date()), Role: r.Role, BelowVersion: r.Below, Pending: r.Pending,
 			AlreadyRestarted: w.server.Responding && !started.IsZero() && !r.postmasterStartedAt.IsZero() && !started.Equal(r.postmasterStartedAt),
 		}
 	}
@@ -87,20 +80,20 @@ func (w *requests) addToView(v *policy.View) {
 // awaitRestart requests a restart and waits for its result.
 func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error {
 	own := &pendingRestart{RestartRequest: r}
-	err := w.inbox.RunInLoop(ctx, func() error {
+	err := w.Inbox.RunInLoop(ctx, func() error {
 		if ctx.Err() != nil { // The loop was blocked for so long that the caller has given up.
 			return ctx.Err()
 		}
 		if w.pendingRestart != nil {
 			return &api.Refusal{Text: string(policy.TaskRestart) + msgAlreadyInProgress}
 		}
-		own.requestedAt, w.pendingRestart = w.host.Now(), own
+		own.requestedAt, w.pendingRestart = w.Host.Now(), own
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.completed || w.inbox.Closed() }) {
+	if !w.Host.Await(ctx, sched.NoTimeout, func() bool { return own.completed || w.Inbox.Closed() }) {
 		return ctx.Err()
 	}
 	if !own.completed {
@@ -132,7 +125,7 @@ func (w *requests) setStartTimeout(timeout time.Duration) time.Duration {
 // markRestartOfStoppedServer records that the requested restart applies to a server that is down.
 func (w *requests) markRestartOfStoppedServer() {
 	if r := w.pendingRestart; r != nil {
-		r.inProgress, r.serverWasDown, r.requestedAt = true, true, w.host.Now()
+		r.inProgress, r.serverWasDown, r.requestedAt = true, true, w.Host.Now()
 	}
 }
 
@@ -153,7 +146,7 @@ func (w *requests) completeRestart(err error) {
 
 // refuseRequest ends a request that the policy has refused.
 func (w *requests) refuseRequest(a policy.Refuse) {
-	w.log.Info("request refused", "request", string(a.Request), "cause", a.Why)
+	w.Log.Info("request refused", "request", string(a.Request), "cause", a.Why)
 	switch a.Request {
 	case policy.RequestRestart:
 		w.completeRestart(&api.Refusal{Text: a.Why})
@@ -171,17 +164,17 @@ func (w *requests) refuseRequest(a policy.Refuse) {
 // failRestartIfTimedOut fails a restart that has not started or completed in time, because its caller is waiting. The
 // time of its preparation, which has its own timeout, does not count.
 func (w *requests) failRestartIfTimedOut(d policy.Decision, preparing bool) {
-	if w.host.Now()-w.droppedAt > droppedRequestRetention {
+	if w.Host.Now()-w.droppedAt > droppedRequestRetention {
 		w.clearDroppedRequest()
 	}
 	r := w.pendingRestart
 	switch {
 	case r == nil:
 	case preparing:
-		r.requestedAt = w.host.Now()
-	case r.serverWasDown && w.host.Now()-r.requestedAt > max(r.Timeout, w.config.StartTimeout()):
+		r.requestedAt = w.Host.Now()
+	case r.serverWasDown && w.Host.Now()-r.requestedAt > max(r.Timeout, w.config.StartTimeout()):
 		w.completeRestart(&api.Refusal{Text: msgStillStarting, Err: api.ErrOutcomeUnknown})
-	case !r.inProgress && w.host.Now()-r.requestedAt >= max(2*w.config.LoopWait, 10*time.Second):
+	case !r.inProgress && w.Host.Now()-r.requestedAt >= max(2*w.config.LoopWait, 10*time.Second):
 		w.refuseRequest(policy.Refuse{Request: policy.RequestRestart, Why: fmt.Sprintf("%s: %s", msgRestartFailed, d.Detail)})
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -43,9 +42,7 @@ var errPrePromoteRefused = errors.New("pre_promote refused the promotion")
 
 // scripts runs the operator's Scripts.
 type scripts struct {
-	host         sched.Host
-	log          *slog.Logger
-	problems     *component.Problems
+	component.Env
 	config       *settings.Config
 	demotionHook func(context.Context) error // Config.BeforeDemotion; may be nil
 
@@ -57,9 +54,7 @@ type scripts struct {
 func newScripts(env component.Env, config *settings.Config, hooks Scripts,
 	beforeDemotion func(context.Context) error) *scripts {
 	return &scripts{
-		host:         env.Host,
-		log:          env.Log,
-		problems:     env.Problems,
+		Env:          env,
 		config:       config,
 		Scripts:      hooks,
 		demotionHook: beforeDemotion,
@@ -85,24 +80,24 @@ func (s *scripts) configureScripts() {
 	section, before, now := s.config.PostgreSQL, s.latestConfig, &scriptsConfigResult{}
 	s.latestConfig = now
 	ctx := context.Background()
-	s.host.Go(func() {
-		s.host.Await(ctx, sched.NoTimeout, func() bool { return before == nil || before.done })
+	s.Host.Go(func() {
+		s.Host.Await(ctx, sched.NoTimeout, func() bool { return before == nil || before.done })
 		var err error
-		s.host.Call(func() { err = sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
+		s.Host.Call(func() { err = sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
 		text := ""
 		if now.done, now.err = true, err; err != nil {
 			text = "pre_promote and before_stop do not run because applying the dynamic configuration failed: " + err.Error()
 		}
-		s.problems.Set(problemcode.ScriptsFailed, text, "correct the implementation of Config.Scripts")
+		s.Problems.Set(problemcode.ScriptsFailed, text, "correct the implementation of Config.Scripts")
 	})
-	s.host.Await(ctx, scriptsConfigureTimeout, func() bool { return now.done })
+	s.Host.Await(ctx, scriptsConfigureTimeout, func() bool { return now.done })
 }
 
 // runWhenConfigured runs f once the scripts have the current configuration, because an old one may name another
 // program.
 func (s *scripts) runWhenConfigured(ctx context.Context, f func(context.Context) error) error {
 	h := s.latestConfig
-	if !s.host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
+	if !s.Host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
 		return fmt.Errorf("the dynamic configuration has not been applied to the scripts: %w", cmp.Or(h.err, ctx.Err()))
 	}
 	return s.callUserCode(ctx, f)
@@ -116,7 +111,7 @@ func (s *scripts) runPrePromote(ctx context.Context, timeout time.Duration) erro
 	if timeout <= 0 {
 		timeout = prePromoteTimeout
 	}
-	err := sched.RunWithTimeout(ctx, s.host, timeout, func(ctx context.Context) error {
+	err := sched.RunWithTimeout(ctx, s.Host, timeout, func(ctx context.Context) error {
 		return s.runWhenConfigured(ctx, s.PrePromote)
 	})
 	if err == nil || ctx.Err() != nil {
@@ -130,10 +125,10 @@ func (s *scripts) runBeforeStop(ctx context.Context, timeout time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
 	}
-	if err := sched.RunWithTimeout(ctx, s.host, timeout, func(ctx context.Context) error {
+	if err := sched.RunWithTimeout(ctx, s.Host, timeout, func(ctx context.Context) error {
 		return s.runWhenConfigured(ctx, s.BeforeStop)
 	}); err != nil {
-		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
+		s.Log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }
 
@@ -142,7 +137,7 @@ func (s *scripts) findUnexecutable(ctx context.Context) (broken []feature.Broken
 	if s.Scripts == nil {
 		return nil, nil
 	}
-	failures, err := sched.CallUserCode(ctx, s.host, sched.UserCodeGrace, func() (map[string]error, error) {
+	failures, err := sched.CallUserCode(ctx, s.Host, sched.UserCodeGrace, func() (map[string]error, error) {
 		if !s.checking.TryLock() { // On a hung file system, each call would block another thread.
 			return nil, errors.New("an earlier check of the scripts has not returned")
 		}
@@ -165,16 +160,16 @@ func (s *scripts) runBeforeDemotion(ctx context.Context) {
 	if s.demotionHook == nil || ctx.Err() != nil {
 		return
 	}
-	err := sched.RunWithTimeout(ctx, s.host, beforeDemotionTimeout, func(ctx context.Context) error {
+	err := sched.RunWithTimeout(ctx, s.Host, beforeDemotionTimeout, func(ctx context.Context) error {
 		return s.callUserCode(ctx, s.demotionHook)
 	})
 	if err != nil {
-		s.log.Warn("failed to pause clients before demotion; stopping PostgreSQL anyway", "error", err)
+		s.Log.Warn("failed to pause clients before demotion; stopping PostgreSQL anyway", "error", err)
 	}
 }
 
 // callUserCode calls user code from a task.
 func (s *scripts) callUserCode(ctx context.Context, f func(context.Context) error) error {
-	_, err := sched.CallUserCode(ctx, s.host, sched.UserCodeGrace, func() (struct{}, error) { return struct{}{}, f(ctx) })
+	_, err := sched.CallUserCode(ctx, s.Host, sched.UserCodeGrace, func() (struct{}, error) { return struct{}{}, f(ctx) })
 	return err
 }

@@ -11,7 +11,7 @@ type stepDownRecord struct {
 
 // recordStepDown leaves the lease to other members for one ttl, if any of them is eligible.
 func (t *tasks) recordStepDown(why string) {
-	t.lastStepDown = stepDownRecord{reason: why, expiresAt: t.host.Now() + t.config.TTL}
+	t.lastStepDown = stepDownRecord{reason: why, expiresAt: t.Host.Now() + t.config.TTL}
 }
 
 // clearStepDown is called when a promotion has succeeded after all.
@@ -19,7 +19,7 @@ func (t *tasks) clearStepDown() { t.lastStepDown = stepDownRecord{} }
 
 // stepDownReason returns why the member has stepped down, or "" if that is over.
 func (t *tasks) stepDownReason() string {
-	if t.host.Now() >= t.lastStepDown.expiresAt {
+	if t.Host.Now() >= t.lastStepDown.expiresAt {
 		return ""
 	}
 	return t.lastStepDown.reason

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -27,12 +26,8 @@ import (
 
 // tasks holds the running task and the outcome of the previous one.
 type tasks struct {
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
+	component.Env
 	stateDir *statedir.Dir
-	problems *component.Problems
-	counters component.Counters
 	config   *settings.Config
 	server   *pgserver.Server
 	guard    *fencing.Guard
@@ -47,12 +42,8 @@ type tasks struct {
 func newTasks(env component.Env, stateDir *statedir.Dir, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
 	trace *journal.OperationTracer) *tasks {
 	return &tasks{
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
+		Env:      env,
 		stateDir: stateDir,
-		problems: env.Problems,
-		counters: env.Counters,
 		config:   config,
 		server:   server,
 		guard:    guard,
@@ -95,16 +86,16 @@ type taskOutcome struct {
 func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	f func(context.Context, *task) error) *task {
 	if t.Current != nil {
-		t.log.Debug("replacing task", "task", string(t.Current.kind), "new_task", string(kind))
+		t.Log.Debug("replacing task", "task", string(t.Current.kind), "new_task", string(kind))
 		t.Current.cancel()
 		t.Current.callOnDone()
 	}
-	call, cancel := t.host.WithTimeout(ctx, sched.NoTimeout)
-	next := &task{kind: kind, member: member, startedAt: t.host.Now(), cancel: cancel}
+	call, cancel := t.Host.WithTimeout(ctx, sched.NoTimeout)
+	next := &task{kind: kind, member: member, startedAt: t.Host.Now(), cancel: cancel}
 	t.Current = next
 	t.tracer.StartPhase(string(kind))
 	t.logTaskStart(next)
-	t.host.Go(func() {
+	t.Host.Go(func() {
 		var err error
 		if kind.NeedsStateDirectory() {
 			// The loop does not wait for its writes to the state directory, so the task does.
@@ -114,7 +105,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 			err = f(call, next)
 		}
 		cancel()
-		t.inbox.Post(func() { t.recordTaskEnd(next, err) })
+		t.Inbox.Post(func() { t.recordTaskEnd(next, err) })
 	})
 	return next
 }
@@ -122,10 +113,10 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 // recordTaskEnd records that a task has returned. The policy sees it as running until PostgreSQL has been observed
 // again, because a decision based on an older observation could repeat the task.
 func (t *tasks) recordTaskEnd(old *task, err error) {
-	now := t.host.Now()
+	now := t.Host.Now()
 	took := now - old.startedAt
 	name := api.TaskCounterPrefix(old.kind)
-	t.counters.RecordOperation(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
+	t.Counters.RecordOperation(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	t.logTaskResult(old, took, err)
 	old.hasReturned, old.finishedAt, old.err, old.observationsAtEnd = true, now, err, t.server.ObservationCount
 	t.tracer.StartPhase(api.StepObserve)
@@ -185,7 +176,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 // recordPostmasterExit records that the postmaster has exited, possibly in a crash.
 func (t *tasks) recordPostmasterExit(e guardapi.Event) {
 	if t.server.RecordExit(e) && e.Signal == 0 {
-		t.LastOutcome.crashedAt = t.host.Now()
+		t.LastOutcome.crashedAt = t.Host.Now()
 	}
 }
 
@@ -201,16 +192,16 @@ func (t *tasks) reportPostgresDown() {
 	const remedy = "check the PostgreSQL log and correct the error; pgregent keeps trying to start it"
 	switch {
 	case t.server.Responding && running:
-		t.problems.Clear(problemcode.PostgresNotRunning)
+		t.Problems.Clear(problemcode.PostgresNotRunning)
 		if t.Current == nil {
-			t.LastOutcome.retries = t.LastOutcome.retries.WithServerResponse(t.host.Now())
+			t.LastOutcome.retries = t.LastOutcome.retries.WithServerResponse(t.Host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
-		t.problems.Clear(problemcode.PostgresNotRunning)
+		t.Problems.Clear(problemcode.PostgresNotRunning)
 	case t.server.ExitReason != "" && !running:
-		t.problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
+		t.Problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
 	case t.Current == nil && errors.As(t.LastOutcome.err, &start):
-		t.problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
+		t.Problems.Set(problemcode.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
 	if t.server.ReportFullDisks() {
 		t.LastOutcome.retries = nil // Retry immediately what failed for lack of space.

@@ -37,8 +37,7 @@ const (
 // verdictMonitor periodically evaluates the health of the cluster, and publishes the result, the verdict, in this
 // member's status. No decision depends on it.
 type verdictMonitor struct {
-	self   component.Identity
-	host   sched.Host
+	component.Env
 	store  *dcsstate.Store
 	peers  *peers.Poller
 	report *report
@@ -52,7 +51,7 @@ type verdictMonitor struct {
 }
 
 func newVerdictMonitor(env component.Env, store *dcsstate.Store, peers *peers.Poller, report *report, judge Judge) *verdictMonitor {
-	return &verdictMonitor{self: env.Self, host: env.Host, store: store, peers: peers, report: report, judge: judge}
+	return &verdictMonitor{Env: env, store: store, peers: peers, report: report, judge: judge}
 }
 
 // evaluateIfDue evaluates the health of the cluster in the background, if that is due or the cluster has changed.
@@ -61,13 +60,13 @@ func (m *verdictMonitor) evaluateIfDue(ctx context.Context) {
 	if !enabled || m.scheduled {
 		return
 	}
-	if m.host.Now() < m.dueAt && m.dcsFingerprint() == m.lastDigest {
+	if m.Host.Now() < m.dueAt && m.dcsFingerprint() == m.lastDigest {
 		return
 	}
 	m.scheduled = true
-	m.host.Go(func() {
+	m.Host.Go(func() {
 		defer func() { m.scheduled = false }()
-		m.host.Await(ctx, m.scaleByClusterSize(verdictDelay), func() bool { return false })
+		m.Host.Await(ctx, m.scaleByClusterSize(verdictDelay), func() bool { return false })
 		if ctx.Err() != nil {
 			return
 		}
@@ -100,9 +99,9 @@ func (m *verdictMonitor) dcsFingerprint() string {
 // pollAllMembers fetches the status of all members. The local status is read directly.
 func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Cluster) []api.PollResult {
 	others := slices.DeleteFunc(slices.Clone(state.KnownMembers(state.Config.FailsafeMode)), func(other cluster.Member) bool {
-		return other.Name == m.self.Name || other.APIURL == ""
+		return other.Name == m.Self.Name || other.APIURL == ""
 	})
-	own := api.PollResult{Member: m.self.Name, Status: m.report.Load().PeerStatus(m.host.Date())}
+	own := api.PollResult{Member: m.Self.Name, Status: m.report.Load().PeerStatus(m.Host.Date())}
 	statuses := m.peers.Poll(ctx, others)
 	return append(statuses, own.WithUnreachable(api.UnreachableMembers(statuses)))
 }
@@ -110,13 +109,13 @@ func (m *verdictMonitor) pollAllMembers(ctx context.Context, state cluster.Clust
 // evaluateAndPublish publishes and returns the verdict on a snapshot of the DCS and the result of pollAllMembers.
 func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapshot, dcsErr error,
 	statuses []api.PollResult) api.Verdict {
-	observation := api.ClusterObservation{Scope: m.self.Scope, At: m.host.Date(), Snapshot: snap, DCSErr: dcsErr,
+	observation := api.ClusterObservation{Scope: m.Self.Scope, At: m.Host.Date(), Snapshot: snap, DCSErr: dcsErr,
 		Statuses: statuses, Observer: m.report.Load()}
-	call, cancel := m.host.WithTimeout(ctx, m.scaleByClusterSize(judgeTimeout))
+	call, cancel := m.Host.WithTimeout(ctx, m.scaleByClusterSize(judgeTimeout))
 	defer cancel()
 	// The health rules run without the host's lock and with panics recovered, so that they cannot delay or prevent a
 	// lease renewal.
-	verdict, err := sched.CallUserCode(call, m.host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
+	verdict, err := sched.CallUserCode(call, m.Host, 0, func() (api.Verdict, error) { return m.judge(call, observation), nil })
 	if err != nil {
 		verdict = api.Verdict{Severity: health.SeverityUnknown, Findings: []health.Finding{{Code: problemcode.CheckFailed,
 			Severity: health.SeverityUnknown, Cause: err.Error(), Remedy: "run `pgregent check`"}}}
@@ -134,7 +133,7 @@ func (m *verdictMonitor) evaluateAndPublish(ctx context.Context, snap dcs.Snapsh
 	if isUrgent := verdict.Severity == health.SeverityCritical || len(m.unreachable) > 0; mayChange || isUrgent {
 		interval = verdictRetryInterval
 	}
-	m.dueAt = m.host.Now() + m.scaleByClusterSize(interval)
+	m.dueAt = m.Host.Now() + m.scaleByClusterSize(interval)
 	return verdict
 }
 

@@ -6,14 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"log/slog"
 	"reflect"
 	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/lease"
@@ -35,9 +33,7 @@ var trackedKeys = []string{
 // KnownStateTracker does not save every renewal. It saves when the content changes, and once more at the next write of
 // the lease record. The saved record then has a higher epoch or counter than any backup that lacks the change.
 type KnownStateTracker struct {
-	self component.Identity
-	host sched.Host
-	log  *slog.Logger
+	component.Env
 	disk component.Disk
 
 	cluster.KnownState
@@ -62,9 +58,7 @@ type KnownStateTracker struct {
 // newKnownStateTracker returns a tracker that knows nothing until Load or Observe is called.
 func newKnownStateTracker(env component.Env) *KnownStateTracker {
 	return &KnownStateTracker{
-		self: env.Self,
-		host: env.Host,
-		log:  env.Log,
+		Env:  env,
 		disk: env.Disk,
 	}
 }
@@ -80,12 +74,12 @@ func (t *KnownStateTracker) Load() {
 		err = cluster.KnownStateFormat.Unmarshal(b, &state)
 	}
 	if err != nil {
-		t.log.Warn("ignoring unreadable copy of the DCS state", "file", cluster.KnownStateFile, "error", err)
+		t.Log.Warn("ignoring unreadable copy of the DCS state", "file", cluster.KnownStateFile, "error", err)
 		return
 	}
 	t.KnownState = state
 	if t.isFromAnotherScope() {
-		t.log.Warn("scope has changed since the agent last ran", "scope", t.self.Scope, "saved_scope", t.Scope)
+		t.Log.Warn("scope has changed since the agent last ran", "scope", t.Self.Scope, "saved_scope", t.Scope)
 	}
 }
 
@@ -102,8 +96,8 @@ func (t *KnownStateTracker) Observe(snap dcs.Snapshot, c *cluster.Cluster, recor
 	if c.Initialize.Valid() && c.Initialize.SystemID != t.SystemID {
 		t.KnownState = cluster.KnownState{SystemID: c.Initialize.SystemID}
 	}
-	changed := t.Scope != t.self.Scope
-	t.Scope = t.self.Scope
+	changed := t.Scope != t.Self.Scope
+	t.Scope = t.Self.Scope
 	changed = t.observeKeys(snap, c) || changed
 	changed = t.observeMembers(c.Members, c.MemberRemoval.Member, confirmed && c.Leader.Name != "") || changed
 	if confirmed && !t.MembersComplete {
@@ -213,7 +207,7 @@ func (t *KnownStateTracker) observeKeys(snap dcs.Snapshot, c *cluster.Cluster) (
 func (t *KnownStateTracker) warnIfSyncModeDisabled(next dynconfig.Dynamic) {
 	previous := dynconfig.Parse(jsonObject(t.Keys[cluster.KeyConfig])).SynchronousMode
 	if previous != "" && next.SynchronousMode == "" && !next.StandbyCluster {
-		t.log.Warn("synchronous_mode was turned off in the DCS: a failover can now lose commits", "was", previous)
+		t.Log.Warn("synchronous_mode was turned off in the DCS: a failover can now lose commits", "was", previous)
 	}
 }
 
@@ -221,7 +215,7 @@ func (t *KnownStateTracker) warnIfSyncModeDisabled(next dynconfig.Dynamic) {
 // cluster has a leader, because it may otherwise be the one that knows the newest state. removed is the member that an
 // operator is removing, or "". It is not retained.
 func (t *KnownStateTracker) observeMembers(members []cluster.Member, removed string, hasLeader bool) (changed bool) {
-	now := t.host.Now()
+	now := t.Host.Now()
 	if t.memberLastSeenAt == nil {
 		t.memberLastSeenAt = make(map[string]time.Duration)
 	}
@@ -251,7 +245,7 @@ func (t *KnownStateTracker) observeMembers(members []cluster.Member, removed str
 // no successor named.
 func (t *KnownStateTracker) StoppedAsLastLeader() bool {
 	release := t.LeaseMetadata()
-	wasLastHolder := t.Lease.Holder == t.self.Name && !t.Lease.IsRestored()
+	wasLastHolder := t.Lease.Holder == t.Self.Name && !t.Lease.IsRestored()
 	stoppedCleanly := release.End.LSN != 0 && !release.Crashed
 	return wasLastHolder && stoppedCleanly && release.Target == ""
 }
@@ -268,7 +262,7 @@ func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 		return
 	}
 	t.saving = true
-	t.host.Go(func() {
+	t.Host.Go(func() {
 		defer func() { t.saving = false }()
 		for t.dirty {
 			t.dirty = false
@@ -278,7 +272,7 @@ func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 			}
 			if err != nil {
 				t.dirty = true
-				t.log.Log(ctx, t.logLimiter.Level(cluster.KnownStateFile, t.host.Now()), "failed to save the copy of the DCS state",
+				t.Log.Log(ctx, t.logLimiter.Level(cluster.KnownStateFile, t.Host.Now()), "failed to save the copy of the DCS state",
 					"file", cluster.KnownStateFile, "error", err)
 				return
 			}
@@ -288,7 +282,7 @@ func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 
 // AwaitSave waits up to component.ExitSaveTimeout for a save in progress.
 func (t *KnownStateTracker) AwaitSave(ctx context.Context) {
-	t.host.Await(ctx, component.ExitSaveTimeout, func() bool { return !t.saving })
+	t.Host.Await(ctx, component.ExitSaveTimeout, func() bool { return !t.saving })
 }
 
 // jsonObject decodes a JSON object. It returns nil for anything else.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -37,7 +38,7 @@ func TestErasedEpochIsSaved(t *testing.T) {
 	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize, Value: []byte("7000000000000000001"), Version: 1}})
 	state := cluster.KnownState{SystemID: c.Initialize.SystemID, Lease: lease.Record{Epoch: 4}}
 	for range 2 {
-		tracker := KnownStateTracker{host: stoppedClock{}, KnownState: state}
+		tracker := KnownStateTracker{Env: component.Env{Host: stoppedClock{}}, KnownState: state}
 		tracker.Observe(dcs.Snapshot{}, &c, lease.Record{}, false)
 		require.EqualValues(t, 4, tracker.LastEpoch())
 		saved, err := cluster.KnownStateFormat.Marshal(tracker.KnownState)

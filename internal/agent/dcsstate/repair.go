@@ -181,7 +181,7 @@ func (s *Store) repair(ctx context.Context, snap dcs.Snapshot) (dcs.Snapshot, er
 		written = append(written, op.Key)
 	}
 	repaired := snap.Apply(txn, result)
-	s.log.Warn("DCS was restored from a backup or has lost keys; rewrote newer keys",
+	s.Log.Warn("DCS was restored from a backup or has lost keys; rewrote newer keys",
 		"keys", written,
 		"settings", changedSettings(keyValue(snap, cluster.KeyConfig), keyValue(repaired, cluster.KeyConfig)),
 		"lease_version", s.Tracker.Lease.Stamp().String())

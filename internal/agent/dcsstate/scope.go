@@ -10,7 +10,7 @@ import (
 
 // isFromAnotherScope reports whether the known state was read under a scope other than this member's.
 func (t *KnownStateTracker) isFromAnotherScope() bool {
-	return t.Scope != "" && t.Scope != t.self.Scope
+	return t.Scope != "" && t.Scope != t.Self.Scope
 }
 
 // FormerScope returns the other scope to which the known state belongs, or "".
@@ -41,7 +41,7 @@ func (t *KnownStateTracker) DiscardFormerScope(c *cluster.Cluster, local dynconf
 	wasStandbyCluster := dynconfig.Parse(jsonObject(t.Keys[cluster.KeyConfig])).StandbyCluster
 	startsStandbyCluster := config.StandbyCluster && !wasStandbyCluster
 	if c.Initialize.Valid() || startsStandbyCluster {
-		t.log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)
+		t.Log.Info("discarded the saved DCS state of another scope", "saved_scope", t.Scope)
 		t.KnownState = cluster.KnownState{}
 	}
 }

@@ -3,13 +3,11 @@ package dcsstate
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -20,10 +18,7 @@ import (
 
 // Store is the DCS client and the result of the last read.
 type Store struct {
-	self  component.Identity
-	host  sched.Host
-	log   *slog.Logger
-	inbox *component.Inbox
+	component.Env
 
 	Client
 	cluster.Cluster
@@ -78,10 +73,7 @@ func New(env component.Env, client Client, roster RosterFunc, decode func(dcs.Sn
 		decode = new(cluster.Decoder).Decode
 	}
 	return &Store{
-		self:    env.Self,
-		host:    env.Host,
-		log:     env.Log,
-		inbox:   env.Inbox,
+		Env:     env,
 		Client:  client,
 		decode:  decode,
 		Tracker: newKnownStateTracker(env),
@@ -102,7 +94,7 @@ const maxReuseAge = 500 * time.Millisecond
 // recent, and no change is known. If so, it sets FromCache, so that the cycle reads the DCS before any action other
 // than a renewal.
 func (s *Store) TryReuseLastRead() bool {
-	recent := s.HasRead && s.ReadErr == nil && s.host.Now()-s.ReadSentAt < maxReuseAge
+	recent := s.HasRead && s.ReadErr == nil && s.Host.Now()-s.ReadSentAt < maxReuseAge
 	if !recent || s.outdated || s.JustAcquired {
 		return false
 	}
@@ -123,7 +115,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	if s.JustAcquired {
 		// Clients are waiting for this cycle. The next one starts immediately and reads the other members' changes.
 		s.JustAcquired = false
-		s.inbox.WakeLoop()
+		s.Inbox.WakeLoop()
 		return snap, 0, false
 	}
 	if s.onlyOwnRenewalSeen && s.ReadErr == nil {
@@ -142,12 +134,12 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		shown, age, up := s.Client.Cached()
 		if isCurrent := up && age < fresh; isCurrent && s.canUseCachedSnapshot(shown) {
 			s.FromCache = true
-			return shown, s.host.Now() - age, true
+			return shown, s.Host.Now() - age, true
 		}
 	}
-	sent = s.host.Now()
+	sent = s.Host.Now()
 	s.outdated = false
-	call, cancel := s.host.WithTimeout(ctx, timeout)
+	call, cancel := s.Host.WithTimeout(ctx, timeout)
 	defer cancel()
 	snap, err := s.readAndRepair(call)
 	if err == nil {
@@ -156,16 +148,16 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 	if err != nil {
 		switch isUnsupported := errors.Is(err, versioned.ErrUnsupported); {
 		case isUnsupported && !errors.Is(s.ReadErr, versioned.ErrUnsupported):
-			s.log.Error("DCS state has an unsupported format; treating the DCS as unreachable", "error", err)
+			s.Log.Error("DCS state has an unsupported format; treating the DCS as unreachable", "error", err)
 		case s.ReadErr == nil && ctx.Err() == nil:
-			s.log.Warn("DCS is unreachable", "condition", string(problemcode.DCSUnreachable), "cause", component.OneLine(err.Error()),
+			s.Log.Warn("DCS is unreachable", "condition", string(problemcode.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
-		s.ReadErr, s.ReadRefused, s.Closed = err, s.host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
+		s.ReadErr, s.ReadRefused, s.Closed = err, s.Host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false
 	}
 	if s.ReadErr != nil {
-		s.log.Info("DCS is reachable again")
+		s.Log.Info("DCS is reachable again")
 	}
 	if s.ReadErr != nil || !s.HasRead {
 		s.ReachableSince = sent
@@ -190,19 +182,19 @@ func (s *Store) ReadErrorText() string {
 
 // ApplySnapshot stores a snapshot and reports whether the leader or the failover request has changed.
 func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool) {
-	s.ReadSentAt, s.ReadWallTime = sent, s.host.Date()
+	s.ReadSentAt, s.ReadWallTime = sent, s.Host.Date()
 	before, _ := s.Snapshot.Item(lease.KeyLease)
 	if now, _ := snap.Item(lease.KeyLease); now.Version != before.Version {
-		s.LeaseChangedAt = s.host.Now()
+		s.LeaseChangedAt = s.Host.Now()
 	}
 	leader, request, last := s.Leader.Version, s.Failover.Version, s.Cluster
 	s.Snapshot, s.Cluster = snap, s.decode(snap)
 	if request != s.Failover.Version {
-		s.FailoverRequestSeenAt, s.requestActiveAt = s.host.Now(), s.host.Now()
+		s.FailoverRequestSeenAt, s.requestActiveAt = s.Host.Now(), s.Host.Now()
 	}
 	s.hideExpiredRequest()
 	if last.RollingRestart.Version != s.RollingRestart.Version {
-		s.RollingRestartSeenAt = s.host.Now()
+		s.RollingRestartSeenAt = s.Host.Now()
 	}
 	previous := s.MemberPresentSince
 	s.MemberPresentSince = make(map[string]time.Duration, len(s.Members))
@@ -210,7 +202,7 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 		since, ok := previous[m.Name]
 		// A failed member's key remains for a while. A new session shows that it has returned.
 		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
-			since = s.host.Now()
+			since = s.Host.Now()
 		}
 		s.MemberPresentSince[m.Name] = since
 		s.LastSites[m.Name] = m.Site
@@ -230,7 +222,7 @@ const requestGracePeriod = 90 * time.Second
 //
 // Safety: the request is hidden from every rule at once, so none can treat it as forced. No rule relies on a request staying.
 func (s *Store) hideExpiredRequest() {
-	r, now := s.Failover, s.host.Now()
+	r, now := s.Failover, s.Host.Now()
 	leader, _ := s.Member(s.Leader.Name)
 	_, hasCandidate := s.Member(r.Candidate)
 	awaitsCandidate := r.ForcesPromotionOf(r.Candidate) && hasCandidate && s.Leader.Name == ""
@@ -246,7 +238,7 @@ func (s *Store) hideExpiredRequest() {
 // NotifyKeyChanged wakes the loop when a key that affects decisions has changed. record is true for the lease record.
 // The member and status keys are not watched, because every write would wake every node.
 func (s *Store) NotifyKeyChanged(record bool) {
-	s.inbox.PostExternal(func() {
+	s.Inbox.PostExternal(func() {
 		s.MarkOutdated()
 		if record {
 			s.onlyOwnRenewalSeen, s.renewedSinceWatchEvent = s.renewedSinceWatchEvent, false
@@ -322,14 +314,14 @@ const UnknownSuccessor = "?"
 // NextLeaseHolder returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
 // UnknownSuccessor.
 func (s *Store) NextLeaseHolder(ctx context.Context) string {
-	call, cancel := s.host.WithTimeout(ctx, time.Second)
+	call, cancel := s.Host.WithTimeout(ctx, time.Second)
 	defer cancel()
 	snap, err := s.Read(call)
 	if err != nil {
 		return UnknownSuccessor
 	}
 	leader, _ := snap.Item(lease.KeyLeader)
-	if string(leader.Value) == s.self.Name {
+	if string(leader.Value) == s.Self.Name {
 		return "" // The lease has not been released.
 	}
 	return string(leader.Value)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -23,9 +22,7 @@ import (
 // Guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
 // use it. generation counts the connections.
 type Guard struct {
-	host          sched.Host
-	log           *slog.Logger
-	inbox         *component.Inbox
+	component.Env
 	writeTracker  *journal.WriteTracker
 	machine       Machine
 	fenceRequired bool // no primary may run unless the guard can enforce its deadline
@@ -39,9 +36,7 @@ type Guard struct {
 // New returns a Guard that is not connected until Connect is called.
 func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine, required bool) *Guard {
 	return &Guard{
-		host:          env.Host,
-		log:           env.Log,
-		inbox:         env.Inbox,
+		Env:           env,
 		writeTracker:  writeTracker,
 		machine:       machine,
 		fenceRequired: required,
@@ -66,7 +61,7 @@ func (g *Guard) Connect(ctx, runCtx context.Context, onEvent func(guardapi.Event
 // left, before the agent waits for the DCS. It reports whether a server is running or an epoch is open. If client is
 // not nil, it uses that client instead and leaves it connected.
 func (g *Guard) TriggerOrphanCleanup(ctx context.Context, client guardapi.Client) (busy bool) {
-	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
+	call, cancel := g.Host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if client == nil {
 		var err error
@@ -86,12 +81,12 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 	g.generation++
 	nth := g.generation
 	g.machine.Listen(runCtx, client, func(e guardapi.Event) {
-		g.host.Do(func() {
+		g.Host.Do(func() {
 			if g.generation != nth {
 				return
 			}
 			if e.Kind == guardapi.EventExit || e.Kind == guardapi.EventGuardLost {
-				g.writeTracker.RecordWritesStopped(g.host.Now())
+				g.writeTracker.RecordWritesStopped(g.Host.Now())
 			}
 			hasStatus := e.Kind == guardapi.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
 			if hasStatus && e.Code == 0 && e.Signal == 0 && !e.Fenced {
@@ -100,7 +95,7 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 			if e.Kind == guardapi.EventGuardLost {
 				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
 			}
-			g.inbox.Post(func() {
+			g.Inbox.Post(func() {
 				if g.generation == nth {
 					onEvent(e)
 				}
@@ -120,14 +115,14 @@ func (g *Guard) killUnguardedProcesses() {
 // killAll kills all processes of the data directory, bypassing the guard.
 func (g *Guard) killAll() {
 	if err := g.machine.KillAll(); err != nil {
-		g.log.Error("failed to kill PostgreSQL processes", "error", err)
+		g.Log.Error("failed to kill PostgreSQL processes", "error", err)
 	}
 }
 
 // RequestExit asks an idle guard to exit. If that fails, the guard exits by itself after a while.
 func (g *Guard) RequestExit(ctx context.Context) {
-	if err := sched.RunWithTimeout(ctx, g.host, time.Second, g.Shutdown); err != nil {
-		g.log.Debug("failed to stop idle guard; it will exit by itself", "error", err)
+	if err := sched.RunWithTimeout(ctx, g.Host, time.Second, g.Shutdown); err != nil {
+		g.Log.Debug("failed to stop idle guard; it will exit by itself", "error", err)
 	}
 }
 
@@ -161,7 +156,7 @@ func (g *Guard) ProcessView() policy.ProcessState {
 // RefreshState fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died
 // with it, and reports whether the guard is a new one.
 func (g *Guard) RefreshState(ctx context.Context, onEvent func(guardapi.Event)) (other bool) {
-	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
+	call, cancel := g.Host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	if g.Err != nil {
 		if next, err := g.machine.OpenGuard(call); err == nil {
@@ -184,20 +179,20 @@ func (g *Guard) RefreshState(ctx context.Context, onEvent func(guardapi.Event)) 
 // AllowsPrimary reports whether the guard with the given nonce responds, has epoch open, and is more than headStart away from its
 // deadline. Unlike RefreshState, it changes nothing, so a task may call it.
 func (g *Guard) AllowsPrimary(ctx context.Context, nonce string, epoch uint64, headStart time.Duration) bool {
-	call, cancel := g.host.WithTimeout(ctx, CallTimeout)
+	call, cancel := g.Host.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	st, err := g.Client.State(call)
-	return err == nil && st.Nonce == nonce && st.Open && st.Epoch == epoch && st.Deadline-g.host.Now() > headStart
+	return err == nil && st.Nonce == nonce && st.Open && st.Epoch == epoch && st.Deadline-g.Host.Now() > headStart
 }
 
 // MarkConnectionLost sets Err, and logs whether the guard process is still alive and enforcing the deadline.
 func (g *Guard) MarkConnectionLost() {
 	g.Err = errors.New("lost connection to the guard")
 	if g.machine.GuardAlive(g.PID) {
-		g.log.Warn("lost connection to guard; it still enforces the lease deadline")
+		g.Log.Warn("lost connection to guard; it still enforces the lease deadline")
 		return
 	}
-	g.log.Error("guard process died, which also terminates PostgreSQL")
+	g.Log.Error("guard process died, which also terminates PostgreSQL")
 }
 
 // AdoptForeignPostmaster looks for a postmaster in the data directory that the guard did not start, and has the guard
@@ -210,16 +205,16 @@ func (g *Guard) AdoptForeignPostmaster(ctx context.Context, seen postgres.Status
 	if !ok {
 		return false
 	}
-	if err := sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error {
+	if err := sched.RunWithTimeout(ctx, g.Host, CallTimeout, func(ctx context.Context) error {
 		return g.Adopt(ctx, pid)
 	}); err != nil {
 		// ErrRunning means that the guard has a server of its own, which it started after its state was read.
 		if !errors.Is(err, guardapi.ErrRunning) {
-			g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
+			g.Log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
 		}
 		return false
 	}
-	g.log.Warn("adopted postmaster started outside pgregent; fencing is weaker until it is restarted", "pid", pid)
+	g.Log.Warn("adopted postmaster started outside pgregent; fencing is weaker until it is restarted", "pid", pid)
 	return true
 }
 
@@ -228,7 +223,7 @@ const CallTimeout = 500 * time.Millisecond
 
 // SetDeadline sets the deadline of the open epoch, with a timeout.
 func (g *Guard) SetDeadline(ctx context.Context, t guardapi.Term) error {
-	return sched.RunWithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
+	return sched.RunWithTimeout(ctx, g.Host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
 // UnresponsiveRemedy is the remedy for a guard that does not respond.
@@ -242,10 +237,10 @@ const DegradedRemedy = "provide the missing prerequisite (see docs/internals/arg
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
 func (g *Guard) logFenceMechanisms(st guardapi.State) {
-	g.log.Info("fencing is active", component.OmitEmptyAttrs("mechanisms", strings.Join(mechanismNames(st), ","),
+	g.Log.Info("fencing is active", component.OmitEmptyAttrs("mechanisms", strings.Join(mechanismNames(st), ","),
 		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
-		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.OmitEmptyAttrs(
+		g.Log.Warn("fencing cannot guarantee that a primary stops by its lease deadline", component.OmitEmptyAttrs(
 			"condition", string(problemcode.FenceDegraded), "cause", cmp.Or(st.Problem, st.Guarantee), "remedy", DegradedRemedy)...)
 	}
 }

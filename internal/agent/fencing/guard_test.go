@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
@@ -39,7 +40,7 @@ func TestOwnPostmasterIsNotReportedAsForeign(t *testing.T) {
 	for err, wantWarning := range map[error]bool{guardapi.ErrRunning: false, errors.New("no pidfd"): true} {
 		var log strings.Builder
 		r := refusedAdoption{err: err}
-		g := &Guard{host: stoppedClock{}, log: slog.New(slog.NewTextHandler(&log, nil)), machine: r, Client: r}
+		g := &Guard{Env: component.Env{Host: stoppedClock{}, Log: slog.New(slog.NewTextHandler(&log, nil))}, machine: r, Client: r}
 		require.False(t, g.AdoptForeignPostmaster(t.Context(), postgres.Status{Responding: true}))
 		require.Equal(t, wantWarning, strings.Contains(log.String(), "failed to adopt"), log.String())
 	}
@@ -59,7 +60,7 @@ func TestAllowsPrimary(t *testing.T) {
 	allows := func(change func(*guardInState)) bool {
 		client := guardInState{state: guardapi.State{Nonce: "n", Open: true, Epoch: 3, Deadline: stoppedClock{}.Now() + 2*headStart}}
 		change(&client)
-		return (&Guard{host: stoppedClock{}, Client: client}).AllowsPrimary(t.Context(), "n", 3, headStart)
+		return (&Guard{Env: component.Env{Host: stoppedClock{}}, Client: client}).AllowsPrimary(t.Context(), "n", 3, headStart)
 	}
 	require.True(t, allows(func(*guardInState) {}))
 	for name, change := range map[string]func(*guardInState){

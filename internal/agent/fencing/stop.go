@@ -17,8 +17,8 @@ const (
 
 // StopWithTimeout stops the server in the given mode, with a timeout.
 func (g *Guard) StopWithTimeout(ctx context.Context, timeout time.Duration, mode guardapi.Mode) error {
-	g.writeTracker.RecordStopRequest(g.host.Now())
-	return sched.RunWithTimeout(ctx, g.host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
+	g.writeTracker.RecordStopRequest(g.Host.Now())
+	return sched.RunWithTimeout(ctx, g.Host, timeout, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
 // StopFastThenEscalate performs a fast shutdown and escalates if it times out.
@@ -36,11 +36,11 @@ func (g *Guard) StopImmediate(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if timeoutErr := sched.RunWithTimeout(ctx, g.host, immediateShutdownTimeout, func(ctx context.Context) error {
+	if timeoutErr := sched.RunWithTimeout(ctx, g.Host, immediateShutdownTimeout, func(ctx context.Context) error {
 		_, err := g.Client.State(ctx)
 		return err
 	}); timeoutErr != nil {
-		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", timeoutErr)
+		g.Log.Error("guard is not responding; killing PostgreSQL directly", "error", timeoutErr)
 		g.killAll()
 	}
 	return g.Stop(ctx, guardapi.ModeKill)

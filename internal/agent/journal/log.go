@@ -2,7 +2,6 @@ package journal
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -13,8 +12,7 @@ import (
 // Log is the node's persistent log of its own state changes and of leader changes, from which package events
 // reconstructs incidents. No decision depends on it.
 type Log struct {
-	host         sched.Host
-	log          *slog.Logger
+	component.Env
 	writeTracker *WriteTracker
 	onEvent      func(events.Event) // may be nil; must not block
 
@@ -31,8 +29,7 @@ type Log struct {
 // NewLog returns a Log. Call Open before recording events.
 func NewLog(env component.Env, writeTracker *WriteTracker, onEvent func(events.Event)) *Log {
 	return &Log{
-		host:         env.Host,
-		log:          env.Log,
+		Env:          env,
 		writeTracker: writeTracker,
 		onEvent:      onEvent,
 		recorder:     recorder{memberName: env.Self.Name},
@@ -86,8 +83,8 @@ func (d *Log) agentStartEvents(date time.Time) (all []events.Event) {
 
 // RecordCycle records the events of an HA cycle.
 func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
-	now := d.host.Now()
-	d.clock = d.clock.with(now, d.host.Date())
+	now := d.Host.Now()
+	d.clock = d.clock.with(now, d.Host.Date())
 	date := d.clock.dateOf(m.Now)
 	if !d.startRecorded {
 		d.startRecorded = true
@@ -102,7 +99,7 @@ func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
 		d.LastWritableAt = m.wallTimeOf(d.writeTracker.confirmedAt)
 	}
 	for _, e := range all {
-		logLeaderChange(d.log, e, d.takeover)
+		logLeaderChange(d.Log, e, d.takeover)
 	}
 	if len(all) > 0 {
 		d.add(now, all...)
@@ -118,8 +115,8 @@ func (d *Log) flushIfDue(ctx context.Context, now time.Duration, steadyState boo
 		return
 	}
 	d.saving, d.lastHeartbeatAt = true, now
-	date, known := d.host.Date(), d.recorderState
-	d.host.Go(func() {
+	date, known := d.Host.Date(), d.recorderState
+	d.Host.Go(func() {
 		defer func() { d.saving = false }()
 		d.logSaveError(d.save(ctx, date, known, false))
 	})
@@ -127,14 +124,14 @@ func (d *Log) flushIfDue(ctx context.Context, now time.Duration, steadyState boo
 
 func (d *Log) logSaveError(err error) {
 	if err != nil && !d.lastWriteFailed {
-		d.log.Warn("failed to save event log", "error", err)
+		d.Log.Warn("failed to save event log", "error", err)
 	}
 	d.lastWriteFailed = err != nil
 }
 
 // WritableAt returns when the local server was last seen accepting writes. It reports false if the server has stopped since.
 func (d *Log) WritableAt() (time.Time, bool) {
-	d.clock = d.clock.with(d.host.Now(), d.host.Date())
+	d.clock = d.clock.with(d.Host.Now(), d.Host.Date())
 	return d.clock.dateOf(d.writeTracker.confirmedAt), d.writeTracker.acceptsWrites
 }
 
@@ -161,13 +158,13 @@ func (d *Log) RecordDivergence(ctx context.Context, divergence *events.Divergenc
 
 // flush writes the log synchronously, waiting at most timeout.
 func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) {
-	if !d.host.Await(ctx, timeout, func() bool { return !d.saving }) {
+	if !d.Host.Await(ctx, timeout, func() bool { return !d.saving }) {
 		return // An earlier write has not returned, so the disk is stalled.
 	}
 	d.saving = true
 	defer func() { d.saving = false }()
-	date, known := d.host.Date(), d.recorderState
-	d.logSaveError(sched.RunWithTimeout(ctx, d.host, timeout, func(ctx context.Context) error {
+	date, known := d.Host.Date(), d.recorderState
+	d.logSaveError(sched.RunWithTimeout(ctx, d.Host, timeout, func(ctx context.Context) error {
 		return d.save(ctx, date, known, cleanExit)
 	}))
 }
@@ -175,11 +172,11 @@ func (d *Log) flush(ctx context.Context, cleanExit bool, timeout time.Duration) 
 // Close records that the agent is exiting and flushes the log. When detaching it waits less, because the lease is not
 // renewed until the next agent runs.
 func (d *Log) Close(ctx context.Context, why string, detaching bool) {
-	date, limit := d.host.Date(), eventsFlushTimeout
+	date, limit := d.Host.Date(), eventsFlushTimeout
 	if detaching {
 		limit /= 10
 	}
-	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.memberName, Kind: events.AgentStopped, Detail: why})
+	d.add(d.Host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.memberName, Kind: events.AgentStopped, Detail: why})
 	d.flush(ctx, true, limit)
 }
 

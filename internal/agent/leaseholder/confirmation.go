@@ -30,7 +30,7 @@ type newestRecordEvidence struct {
 // failsafe mode is off.
 func (l *Holder) ConfirmRecordByObservedWrite(snap dcs.Snapshot) bool {
 	c := &l.confirmation
-	now := l.host.Now()
+	now := l.Host.Now()
 	item, _ := snap.Item(lease.KeyLease)
 	record, _, valid, _ := l.Record()
 	changed := item.Version != c.recordVersion
@@ -78,7 +78,7 @@ func (l *Holder) ConfirmRecordWithPeers(v *policy.View, dataReplaced bool) polic
 		c.agreed = true
 		c.holderStopped = c.holderStopped || policy.HolderHasNoGrants(v)
 	}
-	releasedByOther := record.State == lease.StateReleased && record.Holder != l.self.Name
+	releasedByOther := record.State == lease.StateReleased && record.Holder != l.Self.Name
 	if l.config.FailsafeMode && releasedByOther && !dataReplaced {
 		doubt.InMinority = 2*len(objections) > members
 	}

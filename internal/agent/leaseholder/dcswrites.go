@@ -96,7 +96,7 @@ func (l *Holder) ReportDCSWriteFailures() {
 		text = "the DCS does not accept writes (" + f.cause + "), so this member cannot renew or acquire the lease, " +
 			"and its role and position in the DCS are out of date"
 	}
-	l.problems.Set(problemcode.DCSWriteFailed, text, "check the DCS's free space, quorum and permissions")
+	l.Problems.Set(problemcode.DCSWriteFailed, text, "check the DCS's free space, quorum and permissions")
 }
 
 // FillDCSWriteStatus fills in the fields of r that describe writes to the DCS.
@@ -113,5 +113,5 @@ func (l *Holder) wallTimeOf(at time.Duration) time.Time {
 	if at == 0 {
 		return time.Time{}
 	}
-	return l.host.Date().Add(at - l.host.Now())
+	return l.Host.Date().Add(at - l.Host.Now())
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/lease"
@@ -26,13 +24,10 @@ import (
 
 // Holder manages this node's side of the lease and its DCS session.
 type Holder struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
-	problems *component.Problems
-	store    *dcsstate.Store
-	config   *settings.Config
-	guard    *fencing.Guard
+	component.Env
+	store  *dcsstate.Store
+	config *settings.Config
+	guard  *fencing.Guard
 
 	*lease.Lease
 	session            dcs.Session
@@ -56,13 +51,10 @@ type Holder struct {
 // New returns a Holder without a session. Call ResetFromGuard once the guard is connected.
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, guard *fencing.Guard) *Holder {
 	return &Holder{
-		self:     env.Self,
-		host:     env.Host,
-		log:      env.Log,
-		problems: env.Problems,
-		store:    store,
-		config:   config,
-		guard:    guard,
+		Env:    env,
+		store:  store,
+		config: config,
+		guard:  guard,
 	}
 }
 
@@ -73,9 +65,9 @@ const _ = -uint64(lease.MaxTTL ^ dynconfig.MaxTTL)
 // The lease belongs to that nonce, so a new guard is a new holder even under the same member name (rule R11).
 func (l *Holder) ResetFromGuard() {
 	st := l.guard.State
-	l.Lease = lease.NewLease(lease.Identity{Name: l.self.Name, Nonce: st.Nonce, PreviousNonces: st.PreviousNonces})
+	l.Lease = lease.NewLease(lease.Identity{Name: l.Self.Name, Nonce: st.Nonce, PreviousNonces: st.PreviousNonces})
 	l.SetConfiguredTTL(l.config.TTL)
-	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
+	l.ResumeEpoch(st.Epoch, st.Open && st.Deadline > l.Host.Now(), st.Deadline)
 	l.resumeFromGuardMemo()
 	l.resumedWithoutDeadline = l.guardHasNoDeadline()
 }
@@ -87,13 +79,13 @@ func (l *Holder) ResetFromGuard() {
 func (l *Holder) FoundEpochWithoutDeadline() bool { return l.resumedWithoutDeadline }
 
 func (l *Holder) guardHasNoDeadline() bool {
-	return l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
+	return l.guard.Open && l.guard.Deadline-l.Host.Now() > 24*time.Hour
 }
 
 // ApplySnapshot processes a DCS read. The next epoch has to be above those of the given promotions, which the local WAL
 // contains.
 func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion) {
-	l.Observe(snap, l.host.Now())
+	l.Observe(snap, l.Host.Now())
 	known := l.store.Tracker.Lease.Revision()
 	known.Stamp.Epoch = l.store.Tracker.LastEpoch()
 	for _, p := range promotions {
@@ -103,7 +95,7 @@ func (l *Holder) ApplySnapshot(snap dcs.Snapshot, promotions []cluster.Promotion
 }
 
 // RecordAcquireResult updates the backoff between attempts to acquire the lease. A nil err resets it.
-func (l *Holder) RecordAcquireResult(err error) { l.acquireBackoff.recordResult(err, l.host.Now()) }
+func (l *Holder) RecordAcquireResult(err error) { l.acquireBackoff.recordResult(err, l.Host.Now()) }
 
 // Epoch returns the open epoch or, if none is open, the last one.
 func (l *Holder) Epoch() uint64 { e, _ := l.LatestEpoch(); return e }
@@ -153,7 +145,7 @@ func (l *Holder) HasNoDeadline() bool {
 func (l *Holder) GuardTerm(deadline, sent time.Duration) guardapi.Term {
 	// Use the lower ttl, as the policy does, while a changed ttl has not yet been written to the lease record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
-	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
+	other := func(m cluster.Member) bool { return m.Name != l.Self.Name && !m.Tags.NoFailover() }
 	return guardapi.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL, Memo: l.encodeMemo(),
 		LoopWait: l.config.LoopWait, NoCandidates: l.config.ManualFailover || !slices.ContainsFunc(l.store.Members, other),
 		Synchronous: l.config.SynchronousMode != ""}
@@ -163,7 +155,7 @@ func (l *Holder) GuardTerm(deadline, sent time.Duration) guardapi.Term {
 // has marked the cluster as paused (lease.Record.Paused), the guard has no deadline (hazard A20).
 func (l *Holder) ExtendGuardDeadline(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
-		deadline = l.host.Now() + 100*365*24*time.Hour
+		deadline = l.Host.Now() + 100*365*24*time.Hour
 	}
 	return l.SetGuardDeadline(ctx, deadline, sent)
 }
@@ -181,7 +173,7 @@ func (l *Holder) EpochExpiresAt() time.Time {
 	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		return time.Time{}
 	}
-	return l.host.Date().Add(l.Deadline() - l.host.Now())
+	return l.Host.Date().Add(l.Deadline() - l.Host.Now())
 }
 
 // DCSCallTimeout returns the timeout of one DCS call. It is at most retry_timeout and, on the leader, at most the time
@@ -189,7 +181,7 @@ func (l *Holder) EpochExpiresAt() time.Time {
 func (l *Holder) DCSCallTimeout() time.Duration {
 	limit := l.config.RetryTimeout
 	if _, open := l.LatestEpoch(); open && !l.config.Pause && !l.HasNoDeadline() {
-		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.host.Now()
+		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.Host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
 			// Leave time to request failsafe grants if this call times out, or the primary would be fenced (rule R12).
 			left = max(left-component.PeerTimeout, left/2)
@@ -217,12 +209,12 @@ func (l *Holder) CommitWithResult(ctx context.Context, txn dcs.Txn) (dcs.Result,
 	if limit <= 0 {
 		return dcs.Result{}, errors.New("no time left for a DCS write before the lease deadline")
 	}
-	call, cancel := l.host.WithTimeout(ctx, limit)
+	call, cancel := l.Host.WithTimeout(ctx, limit)
 	defer cancel()
-	began := l.host.Now()
+	began := l.Host.Now()
 	res, err := l.store.Commit(call, txn)
-	l.lastCommitDuration = l.host.Now() - began
-	l.dcsWrites.recordCommit(txn, err, l.host.Now())
+	l.lastCommitDuration = l.Host.Now() - began
+	l.dcsWrites.recordCommit(txn, err, l.Host.Now())
 	if err != nil {
 		l.store.AllowWatchCache(false)
 		l.store.MarkOutdated()
@@ -246,14 +238,14 @@ func (l *Holder) CanShortenLease() bool {
 // leader key would disappear and a Patroni member could be promoted. The session's ttl is therefore raised before the
 // lease record's and lowered after it (rule R1).
 func (l *Holder) RenewSession(ctx context.Context) (err error) {
-	defer func() { l.dcsWrites.sessionFailures.record(err, l.host.Now()) }()
-	call, cancel := l.host.WithTimeout(ctx, max(l.DCSCallTimeout(), time.Millisecond))
+	defer func() { l.dcsWrites.sessionFailures.record(err, l.Host.Now()) }()
+	call, cancel := l.Host.WithTimeout(ctx, max(l.DCSCallTimeout(), time.Millisecond))
 	defer cancel()
 	ttl := l.sessionTTL()
-	if r, _, ok, _ := l.Record(); ok && r.State == lease.StateHeld && r.Holder == l.self.Name {
+	if r, _, ok, _ := l.Record(); ok && r.State == lease.StateHeld && r.Holder == l.Self.Name {
 		ttl = max(ttl, time.Duration(r.TTL))
 	}
-	sent := l.host.Now()
+	sent := l.Host.Now()
 	if l.session != nil && l.session.TTL() >= ttl && l.session.TTL() < 2*max(ttl, l.store.Limits().MinTTL) {
 		err := l.session.Renew(call)
 		if err == nil {
@@ -263,7 +255,7 @@ func (l *Holder) RenewSession(ctx context.Context) (err error) {
 		if !errors.Is(err, dcs.ErrSessionLost) {
 			return err
 		}
-		l.log.Warn("DCS session expired; opening a new one", "session", l.session.ID())
+		l.Log.Warn("DCS session expired; opening a new one", "session", l.session.ID())
 	}
 	s, err := l.store.OpenSession(call, ttl)
 	if err != nil {
@@ -301,7 +293,7 @@ func (l *Holder) SessionOutlivesLease() bool {
 
 // sessionAge returns the time since the session was last renewed, explicitly or by a write.
 func (l *Holder) sessionAge() time.Duration {
-	since := l.host.Now() - l.sessionRenewedAt
+	since := l.Host.Now() - l.sessionRenewedAt
 	if l.session != nil && l.sessionRenewedAt >= 0 {
 		if ago, by := l.session.SinceRenewal(); by {
 			since = min(since, ago)
@@ -327,7 +319,7 @@ func (l *Holder) ttlCappedByDCS() time.Duration {
 		text = fmt.Sprintf("ttl is %v, but the DCS limits sessions to %v, which is used instead", ttl, most)
 		ttl = most
 	}
-	l.problems.Set(problemcode.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
+	l.Problems.Set(problemcode.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
 	return ttl
 }
 
@@ -359,7 +351,7 @@ func (l *Holder) HoldsLease() bool { return l.Status(l.SessionID()) == lease.Sta
 
 // View returns the policy's view of the lease.
 func (l *Holder) View(now time.Duration) policy.Lease {
-	l.SetPausedRecordExpires(l.store.Failover.ForcesPromotionOf(l.self.Name))
+	l.SetPausedRecordExpires(l.store.Failover.ForcesPromotionOf(l.Self.Name))
 	v := api.LeaseView(l.Lease, l.SessionID(), now, l.IsNewCluster())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)

@@ -61,7 +61,7 @@ func (l *Holder) encodeMemo() string {
 func (l *Holder) resumeFromGuardMemo() {
 	var m guardMemo
 	if !l.guardHasNoDeadline() && memoFormat.Unmarshal([]byte(l.guard.Memo), &m) == nil {
-		l.ResumeFromFailsafeMemo(m.FailsafeMemo, l.host.Now())
+		l.ResumeFromFailsafeMemo(m.FailsafeMemo, l.Host.Now())
 		l.resumedAPIURLs = m.APIURLs
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -19,9 +18,7 @@ import (
 // partitioned or has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the
 // leader polls the remote cluster and reports a problem.
 type FormerRemoteMonitor struct {
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -37,9 +34,7 @@ type FormerRemoteMonitor struct {
 func NewFormerRemoteMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, lineage *Tracker) *FormerRemoteMonitor {
 	return &FormerRemoteMonitor{
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -58,7 +53,7 @@ const (
 
 // Reconcile records the remote cluster while it is followed, and polls it afterwards.
 func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
-	now, date := f.host.Now(), f.host.Date()
+	now, date := f.Host.Now(), f.Host.Date()
 	if f.config.StandbyCluster {
 		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
 	}
@@ -67,7 +62,7 @@ func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 	_, isLeader := f.lease.LatestEpoch()
 	isPromoted := isLeader && !f.config.StandbyCluster && f.server.Role == postgres.RolePrimary
 	if !isPromoted || to.Host == "" {
-		f.problems.Clear(problemcode.RemotePrimaryWritable)
+		f.Problems.Clear(problemcode.RemotePrimaryWritable)
 		return
 	}
 	if to.Until.IsZero() {
@@ -82,12 +77,12 @@ func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 		return
 	}
 	f.polling, f.lastPollAt = true, now
-	f.host.Go(func() {
-		call, cancel := f.host.WithTimeout(ctx, 2*component.ProbeTimeout)
+	f.Host.Go(func() {
+		call, cancel := f.Host.WithTimeout(ctx, 2*component.ProbeTimeout)
 		defer cancel()
 		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
 			Port: to.Port, Remote: true})
-		f.inbox.Post(func() { f.handlePollResult(to, got, err) })
+		f.Inbox.Post(func() { f.handlePollResult(to, got, err) })
 	})
 }
 
@@ -108,5 +103,5 @@ func (f *FormerRemoteMonitor) handlePollResult(to remoteAddress, got postgres.Ti
 		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+
 			"`pgregent demote-cluster -c ITS-FILE --host %s --port %d`", host, port)
 	}
-	f.problems.Set(problemcode.RemotePrimaryWritable, cause, remedy)
+	f.Problems.Set(problemcode.RemotePrimaryWritable, cause, remedy)
 }

@@ -30,10 +30,7 @@ import (
 // RollbackDetector detects and remembers that this member or its primary has lost WAL. "Rolled-back data" in
 // docs/internals/arguments.md gives the safety argument.
 type RollbackDetector struct {
-	self     component.Identity
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -66,10 +63,7 @@ func NewRollbackDetector(env component.Env, store *dcsstate.Store, config *setti
 	server *pgserver.Server, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller,
 	lineage *Tracker) *RollbackDetector {
 	return &RollbackDetector{
-		self:     env.Self,
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -107,7 +101,7 @@ func (r *RollbackDetector) Observe() {
 		}
 	}
 	metadata, known := r.lease.Metadata()
-	recorded := metadata.Flushed.ForSystemID(s.Control.SystemID).Members[r.self.Name]
+	recorded := metadata.Flushed.ForSystemID(s.Control.SystemID).Members[r.Self.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
 		// This primary writes WAL at positions that it has used before. That is recorded here because the policy does not
@@ -163,21 +157,21 @@ func (r *RollbackDetector) RecordDecision(v policy.View, d policy.Decision) {
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markPrimaryOnRolledBackData(timeline)
 		} else {
-			r.problems.SetFromCauseAndRemedy(problemcode.RolledBack, policy.DescribeDataRollback(v))
-			r.problems.Clear(problemcode.AheadOfPrimary)
+			r.Problems.SetFromCauseAndRemedy(problemcode.RolledBack, policy.DescribeDataRollback(v))
+			r.Problems.Clear(problemcode.AheadOfPrimary)
 		}
 	case d.Finding == policy.FindingAheadOfPrimary:
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAheadOfPrimary(timeline)
-		r.problems.SetFromCauseAndRemedy(problemcode.AheadOfPrimary, d.Detail)
-		r.problems.Clear(problemcode.RolledBack)
+		r.Problems.SetFromCauseAndRemedy(problemcode.AheadOfPrimary, d.Detail)
+		r.Problems.Clear(problemcode.RolledBack)
 	case skippedWALCheck(d.Reason):
 	default:
 		stillAhead := r.lineage.AheadOfPrimaryTimeline != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
-			r.problems.Clear(problemcode.RolledBack, problemcode.AheadOfPrimary)
+			r.Problems.Clear(problemcode.RolledBack, problemcode.AheadOfPrimary)
 		}
 	}
 	if r.lineage.AheadOfPrimaryTimeline == 0 {
@@ -206,11 +200,11 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 		// members that follow the new primary would seem to be rolled back.
 		branch := r.lineage.LocalBranch()
 		f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(branch.History, branch.End)
-		f.Primary, f.CommitsWait = r.self.Name, false
+		f.Primary, f.CommitsWait = r.Self.Name, false
 		r.waitStart = commitWaitStart{}
 		r.trackCommitWait(branch.End.LSN) // Observe withdraws this if the new primary does not wait.
 		if branch.End.LSN.IsRecordEnd() { // Otherwise a rollback before the promotion would go unnoticed.
-			f = f.WithMemberAdvanced(r.self.Name, branch.End)
+			f = f.WithMemberAdvanced(r.Self.Name, branch.End)
 		}
 		if end := r.overwrittenWALEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
@@ -229,20 +223,20 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 	// CommitsWait exempts the synchronous standbys from maximum_lag_on_failover. It is set only once they have the commits
 	// from before synchronous replication began, which a failover could otherwise lose without limit.
 	waits := r.trackCommitWait(s.Current)
-	isEstablished := f.CommitsWait && f.Primary == r.self.Name
+	isEstablished := f.CommitsWait && f.Primary == r.Self.Name
 	f.CommitsWait = waits && (isEstablished || r.syncStandbysWithinMaxLag(r.waitStart.lsn))
-	f.Primary = r.self.Name
+	f.Primary = r.Self.Name
 	raise := func(member string, lsn wal.LSN) {
 		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
 			f = f.WithMemberAdvanced(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
 		}
 	}
-	raise(r.self.Name, s.Current)
+	raise(r.Self.Name, s.Current)
 	if r.knownFlushedPosition.Timeline == s.Timeline {
-		raise(r.self.Name, r.knownFlushedPosition.LSN)
+		raise(r.Self.Name, r.knownFlushedPosition.LSN)
 	}
 	for _, w := range s.Walsenders {
-		if m, ok := r.store.Member(w.ApplicationName); ok && m.Name != r.self.Name {
+		if m, ok := r.store.Member(w.ApplicationName); ok && m.Name != r.Self.Name {
 			raise(m.Name, w.Flushed)
 			raise(m.Name, w.Replayed)
 		}
@@ -250,7 +244,7 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 	return f.FilterMembers(func(name string) bool {
 		_, present := r.store.Member(name)
 		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
-		isMember := name == r.self.Name || present
+		isMember := name == r.Self.Name || present
 		return isMember || voter || r.server.IsStreamingTo(name)
 	})
 }
@@ -295,8 +289,8 @@ func (r *RollbackDetector) MetadataForRelease(metadata cluster.LeaseMetadata, ro
 	}
 	f := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
 	if r.knownFlushedPosition.LSN != 0 && f.SystemID != "" {
-		f = f.WithMemberAdvanced(r.self.Name, r.knownFlushedPosition)
-		f.Primary = r.self.Name
+		f = f.WithMemberAdvanced(r.Self.Name, r.knownFlushedPosition)
+		f.Primary = r.Self.Name
 		metadata.Flushed = f
 	}
 	if end := r.overwrittenWALEnd(); end.LSN != 0 {
@@ -304,7 +298,7 @@ func (r *RollbackDetector) MetadataForRelease(metadata cluster.LeaseMetadata, ro
 		metadata.Flushed.Overwritten = end
 	}
 	metadata.RolledBack = rolledBack
-	if metadata.RolledBack || EndsBeforeFlushedWAL(metadata.End, f, r.self.Name) {
+	if metadata.RolledBack || EndsBeforeFlushedWAL(metadata.End, f, r.Self.Name) {
 		metadata.End = wal.Position{}
 	}
 	return metadata
@@ -349,7 +343,7 @@ func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context, onGrants bool) e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return r.inbox.RunInLoop(ctx, func() error {
+	return r.Inbox.RunInLoop(ctx, func() error {
 		if err != nil {
 			r.walEndUnconfirmed = true
 			return fmt.Errorf("%w: %w", ErrStartDeclined, err)
@@ -382,7 +376,7 @@ func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LS
 			r.knownFlushedPosition = s.branch.End
 		}
 	}
-	if expected := recorded.WithMemberAdvanced(r.self.Name, r.knownFlushedPosition).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
+	if expected := recorded.WithMemberAdvanced(r.Self.Name, r.knownFlushedPosition).Members[r.Self.Name]; end.Timeline <= expected.Timeline &&
 		end.LSN < expected.LSN {
 		r.knownFlushedPosition = expected
 		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)
@@ -417,7 +411,7 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		m, _ := r.store.Member(name)
-		return name == r.self.Name || m.Role == cluster.RoleUninitialized
+		return name == r.Self.Name || m.Role == cluster.RoleUninitialized
 	})
 
 	systemID := r.server.Control.SystemID
@@ -433,8 +427,8 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 			continue
 		}
 		pending++
-		r.host.Go(func() {
-			call, cancel := r.host.WithTimeout(ctx, component.PeerTimeout)
+		r.Host.Go(func() {
+			call, cancel := r.Host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			if info, err := r.postgres.Identify(call, source); err == nil && info.SystemID == systemID {
 				infos[i] = info
@@ -446,7 +440,7 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 	for i, result := range r.peers.Poll(ctx, members) {
 		agents[result.Member] = result.PolicyPeer(members[i])
 	}
-	r.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
+	r.Host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
 
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {

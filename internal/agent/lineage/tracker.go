@@ -2,7 +2,6 @@ package lineage
 
 import (
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -17,8 +16,7 @@ import (
 
 // Tracker describes the WAL in the data directory, and keeps what the directory cannot tell about itself.
 type Tracker struct {
-	self   component.Identity
-	log    *slog.Logger
+	component.Env
 	disk   component.Disk
 	server *pgserver.Server
 	guard  *fencing.Guard
@@ -32,8 +30,7 @@ type Tracker struct {
 // NewTracker returns a Tracker. Call Open before any other method.
 func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard) *Tracker {
 	return &Tracker{
-		self:   env.Self,
-		log:    env.Log,
+		Env:    env,
 		disk:   env.LoopDisk,
 		server: server,
 		guard:  guard,
@@ -45,14 +42,14 @@ func (p *Tracker) Open() (err error) {
 	if p.persistentState, err = loadState(p.disk); err != nil {
 		return err
 	}
-	p.setScope(p.self.Scope)
+	p.setScope(p.Self.Scope)
 	return nil
 }
 
 // persist saves the state and logs a failure. RetryFailedSave repeats a save that has failed.
 func (p *Tracker) persist() {
 	if err := p.save(); err != nil {
-		p.log.Error("failed to save member state", "error", err)
+		p.Log.Error("failed to save member state", "error", err)
 	}
 }
 
@@ -128,7 +125,7 @@ func (p *Tracker) MarkRestartDue() error {
 func (p *Tracker) CreatedCurrentTimeline() bool {
 	b := p.LocalBranch()
 	return slices.ContainsFunc(b.Promotions, func(promotion cluster.Promotion) bool {
-		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.self.Name
+		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.Self.Name
 	})
 }
 
@@ -191,7 +188,7 @@ func (p *Tracker) endBootstrapIfTakenOver() bool {
 	}
 	ownTip := max(p.InitialTimeline, 1)
 	for _, promotion := range p.LocalBranch().Promotions {
-		if promotion.Parent() == ownTip && promotion.Member() == p.self.Name {
+		if promotion.Parent() == ownTip && promotion.Member() == p.Self.Name {
 			ownTip = promotion.Timeline
 		}
 	}
@@ -199,7 +196,7 @@ func (p *Tracker) endBootstrapIfTakenOver() bool {
 	if tip <= ownTip {
 		return false
 	}
-	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
+	p.Log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
 		"timeline", uint32(tip))
 	p.BootstrapIncomplete = false
 	return true
@@ -215,7 +212,7 @@ func (p *Tracker) detectRestoredBackup(isLeader bool) {
 	finished := s.Responding && !prepared.Prepared && hasJoinedCluster
 	switch {
 	case prepared.Prepared && !p.RestoredFromBackup:
-		p.log.Warn("data directory was restored from a backup",
+		p.Log.Warn("data directory was restored from a backup",
 			component.OmitEmptyAttrs("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
 		p.resetDataDirFields()
 		p.RestoredFromBackup = true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
@@ -20,7 +21,7 @@ import (
 
 // trackerOf returns a Tracker with an empty state, for a running server with the given status.
 func trackerOf(t *testing.T, status postgres.Status) *Tracker {
-	p := &Tracker{log: slog.New(slog.DiscardHandler), disk: stateDisk(t.TempDir()), server: &pgserver.Server{Status: status},
+	p := &Tracker{Env: component.Env{Log: slog.New(slog.DiscardHandler)}, disk: stateDisk(t.TempDir()), server: &pgserver.Server{Status: status},
 		guard: &fencing.Guard{State: guardapi.State{Nonce: "g", Postmaster: guardapi.Postmaster{Running: true, PID: 7}}}}
 	require.NoError(t, p.Open())
 	return p

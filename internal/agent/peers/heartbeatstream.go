@@ -36,7 +36,7 @@ type heartbeatStream struct {
 // reconcileHeartbeatStream opens a stream from the leader if there is none, and gives up one that has been silent for
 // too long.
 func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader cluster.Member) {
-	now := r.host.Now()
+	now := r.Host.Now()
 	if r.stream.cancel != nil && now-r.stream.changedAt > r.timing.timeout() {
 		r.closeHeartbeatStream()
 	}
@@ -44,19 +44,19 @@ func (r *LeaseRevoker) reconcileHeartbeatStream(ctx context.Context, leader clus
 	if !ok || r.leaderLostEpoch || r.stream.cancel != nil || now < r.stream.nextAttemptAt {
 		return
 	}
-	open, cancel := r.host.WithTimeout(ctx, sched.NoTimeout)
+	open, cancel := r.Host.WithTimeout(ctx, sched.NoTimeout)
 	r.stream = heartbeatStream{cancel: cancel, changedAt: now, nextAttemptAt: now + streamRetryInterval}
 	interval, overdueAfter := r.timing.interval(), r.timing.overdueAfter()
-	r.host.Go(func() {
+	r.Host.Go(func() {
 		err := watcher.WatchHeartbeats(open, leader.APIURL, interval, overdueAfter, func(onTime bool, silentFor time.Duration) {
-			r.host.Do(func() {
+			r.Host.Do(func() {
 				if open.Err() == nil {
 					r.recordHeartbeatStreamState(onTime, silentFor)
 				}
 			})
 		})
 		if open.Err() == nil {
-			r.log.Debug("heartbeat stream from the leader ended", "leader", leader.Name, "cause", err)
+			r.Log.Debug("heartbeat stream from the leader ended", "leader", leader.Name, "cause", err)
 			r.closeHeartbeatStream()
 		}
 	})
@@ -70,7 +70,7 @@ func (r *LeaseRevoker) closeHeartbeatStream() {
 }
 
 func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Duration) {
-	now := r.host.Now()
+	now := r.Host.Now()
 	if r.stream.onTime { // Each heartbeat that was on time counts like a prompt response.
 		heartbeats := float64(now-r.stream.changedAt) / float64(r.timing.interval())
 		r.slowestResponse = time.Duration(float64(r.slowestResponse) * math.Pow(slowestResponseDecay, heartbeats))
@@ -86,7 +86,7 @@ func (r *LeaseRevoker) recordHeartbeatStreamState(onTime bool, silentFor time.Du
 
 // awaitMissedHeartbeat waits for as long as the monitored leader's heartbeats are on time.
 func (r *LeaseRevoker) awaitMissedHeartbeat(ctx context.Context) {
-	r.host.Await(ctx, sched.NoTimeout, func() bool {
+	r.Host.Await(ctx, sched.NoTimeout, func() bool {
 		return !r.stream.onTime || !r.monitoring || r.monitoringIsOutdated()
 	})
 }

@@ -26,7 +26,7 @@ func (p *Poller) CheckNameWaitingForDCS(ctx context.Context, waiting func(error)
 		if ctx.Err() == nil {
 			waiting(err)
 		}
-		if errors.Is(err, dcs.ErrClosed) || !sched.Sleep(ctx, p.host, time.Second) {
+		if errors.Is(err, dcs.ErrClosed) || !sched.Sleep(ctx, p.Host, time.Second) {
 			return fmt.Errorf("ha: the DCS is unreachable: %w", err)
 		}
 		c, err = p.store.ReadCluster(ctx)
@@ -45,7 +45,7 @@ func (p *Poller) CheckName(ctx context.Context) error {
 	if p.nameChecked {
 		return nil
 	}
-	call, cancel := p.host.WithTimeout(ctx, nameCheckTimeout)
+	call, cancel := p.Host.WithTimeout(ctx, nameCheckTimeout)
 	defer cancel()
 	c, err := p.store.ReadCluster(call)
 	if err != nil {
@@ -57,33 +57,33 @@ func (p *Poller) CheckName(ctx context.Context) error {
 // checkNameConflict contacts the address published under this node's name, and returns an error if another node with
 // that name responds.
 func (p *Poller) checkNameConflict(ctx context.Context, c cluster.Cluster) error {
-	if twin := dcsstate.NameDifferingOnlyInCase(c.Members, p.self.Name); twin != "" {
+	if twin := dcsstate.NameDifferingOnlyInCase(c.Members, p.Self.Name); twin != "" {
 		return fmt.Errorf("ha: %w: %q differs from the member %q only in case, which PostgreSQL ignores; "+
-			"give this node another name", ErrNameTaken, p.self.Name, twin)
+			"give this node another name", ErrNameTaken, p.Self.Name, twin)
 	}
-	m, ok := c.Member(p.self.Name)
+	m, ok := c.Member(p.Self.Name)
 	if !ok || m.APIURL == "" {
 		return nil
 	}
 	// After a restart that turned TLS on or off, the key still has the previous scheme. This node would fail to
 	// understand its own response and take itself for another.
 	_, published, _ := strings.Cut(m.APIURL, "://")
-	if _, current, _ := strings.Cut(p.self.APIURL, "://"); current != "" && current == published {
-		m.APIURL = p.self.APIURL
+	if _, current, _ := strings.Cut(p.Self.APIURL, "://"); current != "" && current == published {
+		m.APIURL = p.Self.APIURL
 	}
-	call, cancel := p.host.WithTimeout(ctx, component.PeerTimeout)
+	call, cancel := p.Host.WithTimeout(ctx, component.PeerTimeout)
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
 	if errors.Is(err, api.ErrNoStatus) { // A member that rejects the request is running too.
 		return fmt.Errorf("ha: %w: %q or another service responds at %s (%w); rename this node or stop the other one",
-			ErrNameTaken, p.self.Name, m.APIURL, err)
+			ErrNameTaken, p.Self.Name, m.APIURL, err)
 	}
-	if err != nil || s.Name != "" && s.Name != p.self.Name {
+	if err != nil || s.Name != "" && s.Name != p.Self.Name {
 		return nil // There is no response, or it comes from another member.
 	}
-	if own := s.Pgregent; own != nil && (own.Instance == p.self.Instance || own.Instance == "") {
+	if own := s.Pgregent; own != nil && (own.Instance == p.Self.Instance || own.Instance == "") {
 		return nil // The response comes from this node, or from a stopped one whose process still serves the API.
 	}
 	return fmt.Errorf("ha: %w: %q responds at %s; rename this node or stop the other one", ErrNameTaken,
-		p.self.Name, m.APIURL)
+		p.Self.Name, m.APIURL)
 }

@@ -23,7 +23,7 @@ func TestNameIsNotTakenAfterTurningOnTLS(t *testing.T) {
 	defer server.Close()
 	host := sched.New(dcs.ProcessClock())
 	self := component.Identity{Name: "a", APIURL: server.URL, Instance: "this"}
-	p := &Poller{self: self, host: host, Client: rest.NewClient(rest.ClientOptions{Transport: server.Client().Transport})}
+	p := &Poller{Env: component.Env{Self: self, Host: host}, Client: rest.NewClient(rest.ClientOptions{Transport: server.Client().Transport})}
 	c := cluster.Cluster{Members: []cluster.Member{{Name: "a", APIURL: strings.Replace(server.URL, "https", "http", 1)}}}
 	var err error
 	host.Do(func() { err = p.checkNameConflict(t.Context(), c) })

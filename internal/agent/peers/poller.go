@@ -24,10 +24,7 @@ import (
 
 // Poller polls the other members and holds their latest responses.
 type Poller struct {
-	self     component.Identity
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -52,10 +49,7 @@ type Poller struct {
 func NewPoller(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, client Client) *Poller {
 	return &Poller{
-		self:      env.Self,
-		host:      env.Host,
-		inbox:     env.Inbox,
-		problems:  env.Problems,
+		Env:       env,
 		store:     store,
 		config:    config,
 		postgres:  pg,
@@ -98,16 +92,16 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 	if suspect != "" {
 		pause = min(overdueCheckInterval, cmp.Or(nextCycle, pause))
 	}
-	if p.polling || (p.hasPolled && p.host.Now()-p.lastPollAt < pause) {
+	if p.polling || (p.hasPolled && p.Host.Now()-p.lastPollAt < pause) {
 		return
 	}
-	p.lastPollAt = p.host.Now()
+	p.lastPollAt = p.Host.Now()
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
 	leader, _ := p.store.Member(suspect)
 	for _, m := range p.knownMembers() {
 		switch {
-		case m.Name == p.self.Name:
+		case m.Name == p.Self.Name:
 		case m.Name == suspect: // The leader's heartbeat has just failed, so do not wait for it.
 			p.responses[m.Name] = response{requestedAt: p.lastPollAt, err: errLeaderUnreachable}
 		case m.APIURL == "":
@@ -138,7 +132,7 @@ func (p *Poller) knownMembers() []cluster.Member {
 func (p *Poller) pollLeaderSite(ctx context.Context, leader cluster.Member) {
 	var members []cluster.Member
 	for _, m := range p.knownMembers() {
-		isPeer := m.Name != p.self.Name && m.Name != leader.Name && m.APIURL != ""
+		isPeer := m.Name != p.Self.Name && m.Name != leader.Name && m.APIURL != ""
 		if isPeer && p.isNonVoterInSite(m, leader.Site) {
 			members = append(members, m)
 		}
@@ -164,10 +158,10 @@ func (p *Poller) pollUnreachable(ctx context.Context, members []cluster.Member) 
 
 // pollRound polls members in the background. The loop calls done when it applies the results.
 func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done func()) {
-	sent := p.host.Now()
-	p.host.Go(func() {
+	sent := p.Host.Now()
+	p.Host.Go(func() {
 		got := p.Poll(ctx, members)
-		p.inbox.Post(func() {
+		p.Inbox.Post(func() {
 			done()
 			for _, a := range got {
 				if p.responses[a.Member].requestedAt <= sent { // A later round may have finished first.
@@ -183,8 +177,8 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done f
 func (p *Poller) Poll(ctx context.Context, members []cluster.Member) []api.PollResult {
 	got, left := make([]api.PollResult, len(members)), len(members)
 	for i, m := range members {
-		p.host.Go(func() {
-			call, cancel := p.host.WithTimeout(ctx, component.PeerTimeout)
+		p.Host.Go(func() {
+			call, cancel := p.Host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
 			s, err := p.Status(call, m.APIURL)
 			if err == nil {
@@ -194,7 +188,7 @@ func (p *Poller) Poll(ctx context.Context, members []cluster.Member) []api.PollR
 			left--
 		})
 	}
-	p.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
+	p.Host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
 	return got
 }
 
@@ -204,9 +198,9 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 	switch {
 	case s.Name != "" && s.Name != m.Name:
 		return fmt.Errorf("the response came from member %q of cluster %q", s.Name, s.Scope)
-	case s.Scope != "" && s.Scope != p.self.Scope:
+	case s.Scope != "" && s.Scope != p.Self.Scope:
 		return fmt.Errorf("%s has scope %q, but %s has scope %q: members that share a DCS prefix must have the same scope",
-			m.Name, s.Scope, p.self.Name, p.self.Scope)
+			m.Name, s.Scope, p.Self.Name, p.Self.Scope)
 	}
 	return nil
 }
@@ -276,7 +270,7 @@ func (p *Poller) LatestResponse(m cluster.Member, now time.Duration) policy.Peer
 func (p *Poller) View(now time.Duration) []policy.Peer {
 	var peers []policy.Peer
 	for _, m := range p.knownMembers() {
-		if m.Name == p.self.Name {
+		if m.Name == p.Self.Name {
 			continue
 		}
 		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == "",
@@ -321,14 +315,14 @@ func (p *Poller) AwaitPatroniCandidateCatchUp(ctx context.Context, m cluster.Mem
 	if m.APIURL == "" {
 		return nil
 	}
-	began := p.host.Now()
+	began := p.Host.Now()
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
 		a := p.Poll(ctx, []cluster.Member{m})[0]
 		if got := max(a.Status.Received, a.Status.Replayed); a.Err == nil && got >= end {
 			return nil
-		} else if p.host.Now()-began >= timeout || !sched.Sleep(ctx, p.host, pause) {
+		} else if p.Host.Now()-began >= timeout || !sched.Sleep(ctx, p.Host, pause) {
 			return fmt.Errorf("%s has received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader and no data is lost",
-				m.Name, got, p.self.Name, end, p.self.Name)
+				m.Name, got, p.Self.Name, end, p.Self.Name)
 		}
 	}
 }

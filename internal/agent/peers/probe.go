@@ -37,7 +37,7 @@ type probeID struct {
 // rate-limited, unless the lease was written since the last one, which may signal that the member now accepts writes.
 // end is the known end of the local WAL before the probe is sent.
 func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Position) {
-	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sentAt < minPollInterval
+	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.Host.Now()-p.lastProbe.sentAt < minPollInterval
 	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.store.LeaseChangedAt {
 		return
 	}
@@ -57,14 +57,14 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 		// wait just as long.
 		limit = min(2*p.lastProbe.timeout, 8*component.ProbeTimeout)
 	}
-	sent := p.host.Now()
+	sent := p.Host.Now()
 	asked := probeID{member, sent}
 	p.activeProbe = asked
-	p.host.Go(func() {
-		call, cancel := p.host.WithTimeout(ctx, limit)
+	p.Host.Go(func() {
+		call, cancel := p.Host.WithTimeout(ctx, limit)
 		defer cancel()
 		got, err := p.postgres.Identify(call, from)
-		p.inbox.Post(func() {
+		p.Inbox.Post(func() {
 			if p.activeProbe != asked { // The leader has changed.
 				return
 			}
@@ -109,7 +109,7 @@ func (p *Poller) recordRemoteClusterStatus(got postgres.TimelineInfo, err error)
 		}
 		p.config.SetRemoteFallbackHost(got.Host)
 	case p.RemoteCluster.UnreachableSince.IsZero():
-		p.RemoteCluster.UnreachableSince = p.host.Date().Truncate(time.Second)
+		p.RemoteCluster.UnreachableSince = p.Host.Date().Truncate(time.Second)
 	}
 }
 
@@ -118,10 +118,10 @@ func (p *Poller) recordRemoteClusterStatus(got postgres.TimelineInfo, err error)
 func (p *Poller) reportMajorMismatch(err error) {
 	switch {
 	case errors.Is(err, postgres.ErrMajor):
-		p.problems.Set(problemcode.MajorVersionMismatch, "this member cannot join: "+err.Error(),
+		p.Problems.Set(problemcode.MajorVersionMismatch, "this member cannot join: "+err.Error(),
 			"set postgresql.bin_dir to the leader's major version, or give this member its own scope")
 	case err == nil:
-		p.problems.Clear(problemcode.MajorVersionMismatch)
+		p.Problems.Clear(problemcode.MajorVersionMismatch)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -21,13 +20,10 @@ import (
 // on it. A member behind a proxy or in a container cannot test this itself, so another member polls it and publishes
 // the result. The unreachable member reads that and reports it as its own problem.
 type ReachabilityMonitor struct {
-	self     component.Identity
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
-	store    *dcsstate.Store
-	server   *pgserver.Server
-	peers    *Poller
+	component.Env
+	store  *dcsstate.Store
+	server *pgserver.Server
+	peers  *Poller
 
 	polling bool
 	results map[string]pollResult // by member
@@ -36,14 +32,11 @@ type ReachabilityMonitor struct {
 // NewReachabilityMonitor returns a ReachabilityMonitor that has polled no member yet.
 func NewReachabilityMonitor(env component.Env, store *dcsstate.Store, server *pgserver.Server, peers *Poller) *ReachabilityMonitor {
 	return &ReachabilityMonitor{
-		self:     env.Self,
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
-		store:    store,
-		server:   server,
-		peers:    peers,
-		results:  map[string]pollResult{},
+		Env:     env,
+		store:   store,
+		server:  server,
+		peers:   peers,
+		results: map[string]pollResult{},
 	}
 }
 
@@ -67,7 +60,7 @@ const (
 // Reconcile reports whether this member is unreachable for others, and polls the members that are due.
 func (r *ReachabilityMonitor) Reconcile(ctx context.Context) {
 	r.reportProblem()
-	now := r.host.Now()
+	now := r.Host.Now()
 	maps.DeleteFunc(r.results, func(name string, t pollResult) bool {
 		m, ok := r.store.Member(name)
 		return !ok || !r.shouldPoll(m) || m.APIURL != t.url
@@ -82,12 +75,12 @@ func (r *ReachabilityMonitor) Reconcile(ctx context.Context) {
 		return
 	}
 	r.polling = true
-	r.host.Go(func() {
+	r.Host.Go(func() {
 		got := r.peers.Poll(ctx, due)
 		before := r.UnreachableMembers()
 		r.recordResults(due, got, now) // No cycle relies on these results, so they need not be recorded in the loop.
 		if !maps.Equal(before, r.UnreachableMembers()) {
-			r.inbox.WakeLoop()
+			r.Inbox.WakeLoop()
 		}
 	})
 }
@@ -107,14 +100,14 @@ func (r *ReachabilityMonitor) nextPollAt(member string) time.Duration {
 // leader, so that each problem has one reporter.
 func (r *ReachabilityMonitor) shouldPoll(m cluster.Member) bool {
 	canPoll := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
-	if m.Name == r.self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
+	if m.Name == r.Self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
 		return false
 	}
 	if l, ok := r.store.Member(r.store.Leader.Name); ok && canPoll(l) {
-		return l.Name == r.self.Name
+		return l.Name == r.Self.Name
 	}
 	i := slices.IndexFunc(r.store.Members, canPoll)
-	return i >= 0 && r.store.Members[i].Name == r.self.Name
+	return i >= 0 && r.store.Members[i].Name == r.Self.Name
 }
 
 func (r *ReachabilityMonitor) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
@@ -158,13 +151,13 @@ func (r *ReachabilityMonitor) wasAliveSinceFailedPoll(name string, t pollResult)
 func (r *ReachabilityMonitor) reportProblem() {
 	text := ""
 	for _, m := range r.store.Members {
-		if why := m.Unreachable[r.self.Name]; why != "" {
+		if why := m.Unreachable[r.Self.Name]; why != "" {
 			text = fmt.Sprintf("%s cannot reach this member's REST API at %s (%s), so this member cannot win an "+
-				"election or give failsafe grants", m.Name, r.self.APIURL, why)
+				"election or give failsafe grants", m.Name, r.Self.APIURL, why)
 			break
 		}
 	}
-	r.problems.Set(problemcode.APIUnreachable, text,
+	r.Problems.Set(problemcode.APIUnreachable, text,
 		"check firewalls, certificates and restapi.connect_address (in Go: serve rest.Handler at Config.APIURL)")
 }
 

@@ -3,7 +3,6 @@ package peers
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"syscall"
 	"time"
 
@@ -25,9 +24,7 @@ import (
 // unreachable leader, it cannot acknowledge commits, and is replaced before its lease expires (rule R15). LeaseRevoker
 // monitors the leader's machine and records which leader this standby has disconnected from.
 type LeaseRevoker struct {
-	host              sched.Host
-	log               *slog.Logger
-	inbox             *component.Inbox
+	component.Env
 	store             *dcsstate.Store
 	config            *settings.Config
 	postgres          *pgserver.Controller
@@ -57,9 +54,7 @@ type LeaseRevoker struct {
 func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *LeaseRevoker {
 	return &LeaseRevoker{
-		host:              env.Host,
-		log:               env.Log,
-		inbox:             env.Inbox,
+		Env:               env,
 		store:             store,
 		config:            config,
 		postgres:          pg,
@@ -89,7 +84,7 @@ type heartbeatState struct {
 // MonitorLeader sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if
 // that does not respond, PostgreSQL, which keeps running under the guard.
 func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
-	for pause := r.timing.interval(); sched.Sleep(ctx, r.host, pause); {
+	for pause := r.timing.interval(); sched.Sleep(ctx, r.Host, pause); {
 		pause = r.timing.interval()
 		streamed := r.stream.onTime
 		if r.awaitMissedHeartbeat(ctx); ctx.Err() != nil {
@@ -99,10 +94,10 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.monitoredLeader = ""
 			r.closeHeartbeatStream()
-			r.host.Await(ctx, sched.NoTimeout, func() bool { return r.monitoring })
+			r.Host.Await(ctx, sched.NoTimeout, func() bool { return r.monitoring })
 			continue
 		}
-		now := r.host.Now()
+		now := r.Host.Now()
 		if r.monitoringIsOutdated() {
 			r.startMonitoring(leader.Name)
 			pause = r.timing.interval()
@@ -152,7 +147,7 @@ func (r *LeaseRevoker) startMonitoring(leader string) {
 	r.timing = heartbeatTiming{r.config.LeaderSilenceTolerance}
 	r.hasResponded, r.leaderLostEpoch = false, false
 	r.slowestResponse = min(assumedResponseTime, r.timing.tolerance/2)
-	r.agentHeartbeat = heartbeatState{lastAnsweredSentAt: r.host.Now()}
+	r.agentHeartbeat = heartbeatState{lastAnsweredSentAt: r.Host.Now()}
 	r.postgresHeartbeat = heartbeatState{}
 	if r.silence.leader == leader {
 		r.silence = silence{} // Its end may have been missed.
@@ -165,17 +160,17 @@ func (r *LeaseRevoker) startMonitoring(leader string) {
 // per interruption, and at most once per loop_wait.
 func (r *LeaseRevoker) wakeOnOverdueHeartbeat() {
 	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
-		r.nextEarlyCycleAt = r.host.Now() + r.config.LoopWait
-		r.inbox.WakeLoop()
+		r.nextEarlyCycleAt = r.Host.Now() + r.config.LoopWait
+		r.Inbox.WakeLoop()
 	}
 }
 
 // sendHeartbeat sends one heartbeat in the background.
 func (r *LeaseRevoker) sendHeartbeat(ctx context.Context, leader string, of *heartbeatState, check func(context.Context) error) {
-	sent := r.host.Now()
+	sent := r.Host.Now()
 	of.lastSentAt = sent
-	r.host.Go(func() {
-		call, cancel := r.host.WithTimeout(ctx, r.timing.timeout())
+	r.Host.Go(func() {
+		call, cancel := r.Host.WithTimeout(ctx, r.timing.timeout())
 		defer cancel()
 		err := check(call)
 		of.connectionRefused = errors.Is(err, syscall.ECONNREFUSED)
@@ -188,7 +183,7 @@ func (r *LeaseRevoker) sendHeartbeat(ctx context.Context, leader string, of *hea
 		}
 		r.hasResponded = true
 		of.lastAnsweredSentAt = max(of.lastAnsweredSentAt, sent)
-		responseTime := min(r.host.Now()-sent, maxResponseTime)
+		responseTime := min(r.Host.Now()-sent, maxResponseTime)
 		r.slowestResponse = max(time.Duration(float64(r.slowestResponse)*slowestResponseDecay), responseTime)
 		r.publishLeaderReachability()
 	})
@@ -211,7 +206,7 @@ func (r *LeaseRevoker) postgresHeartbeatInterval() time.Duration {
 }
 
 func (r *LeaseRevoker) leaderAgentIsDown() bool {
-	return r.host.Now()-r.agentHeartbeat.lastAnsweredSentAt > r.timing.agentDownAfter()
+	return r.Host.Now()-r.agentHeartbeat.lastAnsweredSentAt > r.timing.agentDownAfter()
 }
 
 // publishLeaderReachability updates the report as soon as the leader's reachability changes, because the other members
@@ -219,7 +214,7 @@ func (r *LeaseRevoker) leaderAgentIsDown() bool {
 func (r *LeaseRevoker) publishLeaderReachability() (changed bool) {
 	changed = r.reportUnreachable(r.leaderUnreachableFor() > 0)
 	if changed {
-		r.inbox.WakeLoop()
+		r.Inbox.WakeLoop()
 	}
 	return changed
 }
@@ -234,7 +229,7 @@ func (r *LeaseRevoker) leaderUnreachableFor() time.Duration {
 	if !isMonitored || r.stream.onTime || !r.hasNoticedSilence() {
 		return 0
 	}
-	if d := r.host.Now() - max(r.silence.since, r.postgresHeartbeat.lastAnsweredSentAt); d > r.effectiveTolerance() {
+	if d := r.Host.Now() - max(r.silence.since, r.postgresHeartbeat.lastAnsweredSentAt); d > r.effectiveTolerance() {
 		return d
 	}
 	return 0
@@ -291,6 +286,6 @@ func (r *LeaseRevoker) commitsWaitForStandbys() bool {
 
 // MarkDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.
 func (r *LeaseRevoker) MarkDisconnected(stamp lease.Stamp) {
-	r.DisconnectedFrom, r.disconnectedAt = stamp, r.host.Now()
-	r.log.Info("stopped streaming from unreachable leader until it renews its lease", "lease_version", stamp.String())
+	r.DisconnectedFrom, r.disconnectedAt = stamp, r.Host.Now()
+	r.Log.Info("stopped streaming from unreachable leader until it renews its lease", "lease_version", stamp.String())
 }

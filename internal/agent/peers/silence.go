@@ -51,7 +51,7 @@ func (r *LeaseRevoker) noticeSilence() {
 	}
 	// A member that runs without delays notices within two intervals.
 	last := r.agentHeartbeat.lastAnsweredSentAt
-	r.silence = silence{leader: r.monitoredLeader, lastHeartbeat: last, since: max(last, r.host.Now()-2*r.timing.interval())}
+	r.silence = silence{leader: r.monitoredLeader, lastHeartbeat: last, since: max(last, r.Host.Now()-2*r.timing.interval())}
 }
 
 func (r *LeaseRevoker) hasNoticedSilence() bool {
@@ -64,7 +64,7 @@ func (r *LeaseRevoker) endSilence(leader string) {
 	if r.silence.leader != leader || r.silence.ended {
 		return
 	}
-	now := r.host.Now()
+	now := r.Host.Now()
 	r.silence.ended = true
 	r.pastSilences.add(now-r.silence.since, now)
 }
@@ -72,10 +72,10 @@ func (r *LeaseRevoker) endSilence(leader string) {
 // LongestSilence returns the longest time in the last seven days for which a leader did not respond to this standby, and
 // when it responded again. Both are zero if no heartbeat was overdue.
 func (r *LeaseRevoker) LongestSilence() (length time.Duration, endedAt time.Time) {
-	now := r.host.Now()
+	now := r.Host.Now()
 	s := r.pastSilences.longest(now)
 	if s.length == 0 {
 		return 0, time.Time{}
 	}
-	return s.length, r.host.Date().Add(s.endedAt - now).Round(time.Second)
+	return s.length, r.Host.Date().Add(s.endedAt - now).Round(time.Second)
 }

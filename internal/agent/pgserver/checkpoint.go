@@ -32,11 +32,11 @@ func (s *Server) CheckpointUntilShort(ctx context.Context, limit time.Duration, 
 	report("checkpoint 1")
 	fastest, slow := sched.NoTimeout, 0
 	for round := 1; ; round++ {
-		began := s.host.Now()
+		began := s.Host.Now()
 		if err := s.postgres.Checkpoint(ctx); err != nil {
 			return err
 		}
-		took := (s.host.Now() - began).Round(time.Millisecond)
+		took := (s.Host.Now() - began).Round(time.Millisecond)
 		converging := took < fastest/4*3
 		switch {
 		case took <= shortCheckpoint, took <= limit && !converging:
@@ -65,14 +65,14 @@ func (s *Server) CheckpointAfterPromotion(ctx context.Context, postpone bool) {
 		return
 	}
 	s.checkpointing = true
-	s.host.Go(func() {
+	s.Host.Go(func() {
 		// The checkpoint writes every dirty buffer at full speed, which would delay the standby that ends the outage.
-		s.host.Await(ctx, firstStandbyTimeout, func() bool { return !s.awaitsFirstStandby() })
+		s.Host.Await(ctx, firstStandbyTimeout, func() bool { return !s.awaitsFirstStandby() })
 		err := s.postgres.Checkpoint(ctx)
-		s.inbox.Post(func() {
+		s.Inbox.Post(func() {
 			s.checkpointing, s.PromotionCheckpointDone = false, err == nil
 			if err != nil {
-				s.log.Warn("checkpoint after promotion failed", "error", err)
+				s.Log.Warn("checkpoint after promotion failed", "error", err)
 			}
 			s.RequestObservation()
 		})
@@ -86,7 +86,7 @@ func (s *Server) awaitsFirstStandby() bool {
 		if s.IsStreamingTo(m.Name) {
 			return false
 		}
-		running = running || m.Name != s.self.Name && m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
+		running = running || m.Name != s.Self.Name && m.Role == cluster.RoleReplica && m.State == cluster.StateRunning
 	}
 	return running && s.SyncNames != ""
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"reflect"
 	"slices"
 	"strings"
@@ -20,10 +19,7 @@ import (
 
 // Controller serializes the calls that change PostgreSQL, and applies settings.
 type Controller struct {
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 
 	*sched.Postgres
 	busy             bool               // a call is running; only Observe and Identify may run concurrently
@@ -53,10 +49,7 @@ type Controller struct {
 // NewController returns an idle Controller for pg.
 func NewController(env component.Env, pg postgres.Controller) *Controller {
 	return &Controller{
-		host:         env.Host,
-		log:          env.Log,
-		inbox:        env.Inbox,
-		problems:     env.Problems,
+		Env:          env,
 		Postgres:     sched.NewPostgres(env.Host, pg),
 		lastUpstream: policy.UnknownUpstream,
 	}
@@ -78,8 +71,8 @@ func (p *Controller) ApplySettings(ctx context.Context, s postgres.Settings, rol
 	}
 	refused := p.warnUnknownParameters(done.Rejected)
 	p.hasRejectedSettings = len(refused) > 0
-	p.problems.Clear(problemcode.SettingsNotApplied)
-	p.problems.Set(problemcode.SettingsRejected, describeRejectedSettings(refused), describeRemedies(refused))
+	p.Problems.Clear(problemcode.SettingsNotApplied)
+	p.Problems.Set(problemcode.SettingsRejected, describeRejectedSettings(refused), describeRemedies(refused))
 	return done, nil
 }
 
@@ -93,7 +86,7 @@ func (p *Controller) warnUnknownParameters(all []postgres.RejectedSetting) (othe
 			others = append(others, r)
 		case !slices.Contains(p.loggedUnknownParameters, r.Setting):
 			p.loggedUnknownParameters = append(p.loggedUnknownParameters, r.Setting)
-			p.log.Warn("ignoring a parameter that this version of PostgreSQL does not recognize", "parameter", r.Setting)
+			p.Log.Warn("ignoring a parameter that this version of PostgreSQL does not recognize", "parameter", r.Setting)
 		}
 	}
 	return others
@@ -103,7 +96,7 @@ func (p *Controller) warnUnknownParameters(all []postgres.RejectedSetting) (othe
 // because the old settings may be the cause. It calls reloaded after the server has reloaded them.
 func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream, reloaded func()) {
-	now := p.host.Now()
+	now := p.Host.Now()
 	switch {
 	case p.applyDue || p.hasRejectedSettings && now-p.lastApplyAt >= rejectedSettingsRetryInterval:
 		p.appliedSettings, p.applyDue = nil, false
@@ -120,7 +113,7 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 	wasApplying := p.isApplying
 	p.isApplying = true
 	begun := p.TryRunInBackground(ctx, "configuration", ApplyTimeout, func(ctx context.Context) error {
-		defer func() { p.isApplying, p.applyEndedAt = false, p.host.Now() }()
+		defer func() { p.isApplying, p.applyEndedAt = false, p.Host.Now() }()
 		done, err := p.ApplySettings(ctx, wanted, role, up)
 		p.lastApplyFailed = err != nil
 		switch {
@@ -128,7 +121,7 @@ func (p *Controller) ReconcileSettings(ctx context.Context, settings postgres.Se
 			p.applyDue = true
 			return err
 		case err != nil:
-			p.problems.Set(problemcode.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
+			p.Problems.Set(problemcode.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
 				"check free space and permissions in the configuration directory; pgregent keeps retrying")
 		case done.Changed:
 			reloaded()
@@ -174,7 +167,7 @@ func (p *Controller) MarkSettingsDue() { p.applyDue = true }
 func (p *Controller) trackCertificateChanges(count uint64) {
 	if count > p.certificateChanges {
 		p.certificateChanges = count
-		p.inbox.Post(p.MarkSettingsDue)
+		p.Inbox.Post(p.MarkSettingsDue)
 	}
 }
 
@@ -219,13 +212,13 @@ func (p *Controller) TryRunInBackground(ctx context.Context, what string, timeou
 		return false
 	}
 	p.busy = true
-	call, cancel := p.host.WithTimeout(ctx, timeout)
+	call, cancel := p.Host.WithTimeout(ctx, timeout)
 	p.cancelBackground = cancel
-	p.host.Go(func() {
+	p.Host.Go(func() {
 		defer func() { p.busy = false }()
 		defer cancel()
 		if err := f(call); err != nil && !errors.Is(call.Err(), context.Canceled) {
-			p.log.Warn("failed to update PostgreSQL; will retry", "update", what, "error", err)
+			p.Log.Warn("failed to update PostgreSQL; will retry", "update", what, "error", err)
 		}
 	})
 	return true
@@ -237,7 +230,7 @@ func (p *Controller) Lock() (done func()) {
 	if p.cancelBackground != nil {
 		p.cancelBackground()
 	}
-	p.host.Await(context.Background(), sched.NoTimeout, func() bool {
+	p.Host.Await(context.Background(), sched.NoTimeout, func() bool {
 		return !p.busy
 	})
 	p.busy = true

@@ -31,7 +31,7 @@ func (s *Server) TrackAllProcessesExited(p policy.ProcessState) {
 	case p != policy.ProcessNone:
 		s.noProcessSince = 0
 	case s.noProcessSince == 0:
-		s.noProcessSince = s.host.Now()
+		s.noProcessSince = s.Host.Now()
 	}
 }
 

@@ -37,7 +37,7 @@ func (s *Server) SetLoopIdle(idle bool) {
 
 // ResumePolling ends the watch, if any, and makes the observer poll for at least steadyAfter.
 func (s *Server) ResumePolling() {
-	s.watch.steadySince = s.host.Now()
+	s.watch.steadySince = s.Host.Now()
 	if cancel := s.watch.cancel; cancel != nil {
 		s.watch.cancel = nil
 		cancel()
@@ -50,18 +50,18 @@ func (s *Server) updateExitWatch(ctx context.Context, previous, seen postgres.St
 		s.ResumePolling()
 		return
 	}
-	if s.IsWatchingForExit() || !s.postgres.CanAwaitExit() || s.host.Now()-s.watch.steadySince < steadyAfter {
+	if s.IsWatchingForExit() || !s.postgres.CanAwaitExit() || s.Host.Now()-s.watch.steadySince < steadyAfter {
 		return
 	}
-	watch, cancel := s.host.WithTimeout(ctx, sched.NoTimeout)
+	watch, cancel := s.Host.WithTimeout(ctx, sched.NoTimeout)
 	s.watch.cancel = cancel
-	s.host.Go(func() {
+	s.Host.Go(func() {
 		err := s.postgres.AwaitExit(watch, seen)
 		if watch.Err() != nil {
 			return
 		}
 		if err != nil {
-			s.log.Debug("cannot watch PostgreSQL's processes; polling instead", "error", err)
+			s.Log.Debug("cannot watch PostgreSQL's processes; polling instead", "error", err)
 		}
 		s.ResumePolling()
 	})
@@ -85,7 +85,7 @@ func (s *Server) allStandbysStream(seen postgres.Status) bool {
 	count := 0
 	for _, m := range s.store.Members {
 		switch {
-		case m.Name == s.self.Name || m.Tags.NoSync():
+		case m.Name == s.Self.Name || m.Tags.NoSync():
 		case streamsTo(seen, m.Name):
 			count++
 		case !m.Tags.NoStream() && s.store.CascadingUpstream(m.Name, m.Tags) == "":

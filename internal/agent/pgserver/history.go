@@ -37,7 +37,7 @@ func (s *Server) HistoryKeyUpdate() []byte {
 			l.At, l.NewLeader = o.At, o.NewLeader
 		}
 		if sw.Timeline == s.History.BranchPoint(s.Timeline).Timeline && l.NewLeader == "" && s.Role == postgres.RolePrimary {
-			l.At, l.NewLeader = s.host.Date().Format("2006-01-02T15:04:05.000000-07:00"), s.self.Name
+			l.At, l.NewLeader = s.Host.Date().Format("2006-01-02T15:04:05.000000-07:00"), s.Self.Name
 		}
 		lines = append(lines, l)
 	}

@@ -24,8 +24,8 @@ func (s *Server) recordCrash(e guardapi.Event) {
 	s.crashes.hasStarted = false
 	s.crashes.awaitsCause = isCrash
 	if isCrash {
-		s.crashes.last = api.Crash{At: s.host.Date(), Cause: s.ExitCause()}
-		s.counters["postgres_crashes_total"]++
+		s.crashes.last = api.Crash{At: s.Host.Date(), Cause: s.ExitCause()}
+		s.Counters["postgres_crashes_total"]++
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"syscall"
@@ -13,7 +12,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/journal"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/pg/feature"
@@ -27,12 +25,7 @@ import (
 // Server holds the last observed status of PostgreSQL. Observation runs in the background, so that a hung server never
 // delays a renewal (invariant I21).
 type Server struct {
-	self         component.Identity
-	host         sched.Host
-	log          *slog.Logger
-	inbox        *component.Inbox
-	problems     *component.Problems
-	counters     component.Counters
+	component.Env
 	store        *dcsstate.Store
 	config       *settings.Config
 	postgres     *Controller
@@ -74,12 +67,7 @@ type Server struct {
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, pg *Controller,
 	writeTracker *journal.WriteTracker) *Server {
 	return &Server{
-		self:         env.Self,
-		host:         env.Host,
-		log:          env.Log,
-		inbox:        env.Inbox,
-		problems:     env.Problems,
-		counters:     env.Counters,
+		Env:          env,
 		store:        store,
 		config:       config,
 		postgres:     pg,
@@ -100,14 +88,14 @@ func (s *Server) RecordExit(e guardapi.Event) bool {
 	if s.exitExpected || e.PID != 0 && e.PID == s.stoppingPID {
 		return false
 	}
-	s.RecentCrashTimes = append(s.RecentCrashTimes, s.host.Now())
+	s.RecentCrashTimes = append(s.RecentCrashTimes, s.Host.Now())
 	switch {
 	case e.Fenced:
-		s.log.Warn("guard stopped PostgreSQL because the lease was about to expire")
+		s.Log.Warn("guard stopped PostgreSQL because the lease was about to expire")
 	case e.Signal != 0:
-		s.log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
+		s.Log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
 	default:
-		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
+		s.Log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
 	}
 	s.LastCrashSignal = e.Signal
 	s.recordCrash(e)
@@ -161,7 +149,7 @@ func (s *Server) CrashLoopReason() string {
 
 // TrackDowntime tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
 func (s *Server) TrackDowntime(isLeader, running bool) {
-	now := s.host.Now()
+	now := s.Host.Now()
 	switch {
 	case !isLeader || running && s.Responding:
 		s.downSince = 0
@@ -200,8 +188,8 @@ func (s *Server) ReportFullDisks() (recovered bool) {
 	}
 	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
 		s.DiskProblem = strings.Join(why, "; ")
-		s.problems.ReplaceForSource(component.SourceDisks, found)
-		s.problems.Set(problemcode.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
+		s.Env.Problems.ReplaceForSource(component.SourceDisks, found)
+		s.Env.Problems.Set(problemcode.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
 			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
 				"max_slot_wal_keep_size limits the WAL that slots retain")
 	}
@@ -290,10 +278,10 @@ func (s *Server) awaitNextObservation(ctx context.Context) {
 	l.interval = s.pollInterval()
 	watched := s.IsWatchingForExit()
 	if watched {
-		s.writeTracker.BeginExitWatch(s.host.Now() + l.interval)
+		s.writeTracker.BeginExitWatch(s.Host.Now() + l.interval)
 	}
-	s.host.Await(ctx, l.interval, func() bool { return l.refreshRequested || watched && !s.IsWatchingForExit() })
-	s.writeTracker.EndExitWatch(s.host.Now())
+	s.Host.Await(ctx, l.interval, func() bool { return l.refreshRequested || watched && !s.IsWatchingForExit() })
+	s.writeTracker.EndExitWatch(s.Host.Now())
 }
 
 // Run observes PostgreSQL until ctx is done.
@@ -309,41 +297,41 @@ func (s *Server) Run(ctx context.Context) {
 		if l.refreshRequested = false; !requested {
 			observe = s.postgres.ObserveCached
 		}
-		begun := s.host.Now()
+		begun := s.Host.Now()
 		l.inProgressSince = begun
 		s.ObservationCount++
 		nth := s.ObservationCount
-		call, cancel := s.host.WithTimeout(ctx, observeTimeout)
+		call, cancel := s.Host.WithTimeout(ctx, observeTimeout)
 		seen := s.store.WithMemberNames(observe(call))
 		cancel()
 		if ctx.Err() != nil {
 			return
 		}
-		s.writeTracker.RecordObservation(begun, s.host.Now(), seen)
+		s.writeTracker.RecordObservation(begun, s.Host.Now(), seen)
 		s.rememberPrimaryState(seen)
 		s.crashes.recordObservation(seen)
 		s.receiveRate.recordObservation(begun, seen)
-		s.loopStall.recordObservation(s.host.Now(), seen)
+		s.loopStall.recordObservation(s.Host.Now(), seen)
 		s.reportRecoveryProgress(seen)
-		s.problems.ReplaceForSource(component.SourcePostgres, s.problemsNotCausedByLeader(seen))
+		s.Env.Problems.ReplaceForSource(component.SourcePostgres, s.problemsNotCausedByLeader(seen))
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
-			s.counters["commit_waits_cancelled_total"] = float64(n)
+			s.Counters["commit_waits_cancelled_total"] = float64(n)
 		}
 		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
 		if hasLostSyncStandby(l.lastStatus, seen) {
-			s.StandbyLostAt = s.host.Now()
+			s.StandbyLostAt = s.Host.Now()
 		}
 		s.updateExitWatch(ctx, l.lastStatus, seen)
-		late := s.host.Now()-begun > cycleObservationWait
+		late := s.Host.Now()-begun > cycleObservationWait
 		l.lastStatus, l.lastStartedAt, l.lastSeq, l.inProgressSince = seen, begun, nth, 0
 		if requested {
 			l.requestedAt, l.requestedSeq = begun, nth
 		}
 		if changed || late {
-			s.inbox.WakeLoop() // No cycle is waiting for this result, so start one.
+			s.Inbox.WakeLoop() // No cycle is waiting for this result, so start one.
 		}
 	}
 }
@@ -387,10 +375,10 @@ func hasLostSyncStandby(before, after postgres.Status) bool {
 func (s *Server) UseLatestObservation(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
 	l := &s.observer
 	content := func() bool { return l.requestedAt >= asked && l.requestedSeq > after }
-	hung := l.inProgressSince != 0 && s.host.Now()-l.inProgressSince > cycleObservationWait
-	fresh := content() || !hung && s.host.Await(ctx, cycleObservationWait, content) || ctx.Err() != nil
+	hung := l.inProgressSince != 0 && s.Host.Now()-l.inProgressSince > cycleObservationWait
+	fresh := content() || !hung && s.Host.Await(ctx, cycleObservationWait, content) || ctx.Err() != nil
 	s.Status, s.observedAt = l.lastStatus, l.lastStartedAt
-	if stale := l.interval + staleObservationAge; !fresh && s.host.Now()-l.lastStartedAt > stale {
+	if stale := l.interval + staleObservationAge; !fresh && s.Host.Now()-l.lastStartedAt > stale {
 		features := feature.StatusOf(l.lastStatus)
 		features.Indicators = nil
 		s.Status = postgres.Status{Data: l.lastStatus.Data, Disks: l.lastStatus.Disks, DataErr: l.lastStatus.DataErr,
@@ -407,23 +395,23 @@ func (s *Server) HasObservation() bool { return s.ObservedSince(0) }
 func (s *Server) ObservedSince(at time.Duration) bool { return s.observedAt >= at }
 
 // StatusAge returns the time since the observation behind Status started.
-func (s *Server) StatusAge() time.Duration { return s.host.Now() - s.observedAt }
+func (s *Server) StatusAge() time.Duration { return s.Host.Now() - s.observedAt }
 
 // ObserveNow observes PostgreSQL synchronously, for a task that needs the result to continue.
 func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
-	call, cancel := s.host.WithTimeout(ctx, observeTimeout)
+	call, cancel := s.Host.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	return s.store.WithMemberNames(s.postgres.Observe(call))
 }
 
 // SetStatus makes a task's observation the current Status.
-func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.host.Now() }
+func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.observedAt = seen, s.Host.Now() }
 
 // OnLeaseAcquired starts a new term as leader: the checkpoint after the promotion is due again, and the state of the
 // previous primary is forgotten.
 func (s *Server) OnLeaseAcquired() {
 	s.PromotionCheckpointDone = false
-	s.leaderSince = s.host.Now()
+	s.leaderSince = s.Host.Now()
 	s.lastPrimary = policy.Crash{}
 }
 

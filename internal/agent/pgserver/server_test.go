@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
@@ -17,7 +18,7 @@ func TestExitByFenceIsNotLoggedAsCrash(t *testing.T) {
 		true:  "guard stopped PostgreSQL because the lease was about to expire",
 	} {
 		var log strings.Builder
-		s := &Server{host: &manualClock{}, log: slog.New(slog.NewTextHandler(&log, nil))}
+		s := &Server{Env: component.Env{Host: &manualClock{}, Log: slog.New(slog.NewTextHandler(&log, nil))}}
 		s.RecordExit(guardapi.Event{Kind: guardapi.EventExit, PID: 7, Code: 1, Fenced: fenced})
 		require.Contains(t, log.String(), want)
 	}

@@ -20,7 +20,7 @@ const walSenderQueryTimeout = 250 * time.Millisecond
 // Safety: the candidate needs the shutdown checkpoint (invariant I15), so its WAL sender is protected. If another
 // cluster takes over, its name is unknown, so every physical WAL sender is protected that does not serve a member.
 func (s *Server) PlanShutdown(ctx context.Context, candidate string) postgres.ShutdownPlan {
-	call, cancel := s.host.WithTimeout(ctx, walSenderQueryTimeout)
+	call, cancel := s.Host.WithTimeout(ctx, walSenderQueryTimeout)
 	defer cancel()
 	status := s.store.WithMemberNames(s.postgres.ObserveCached(call))
 	if !status.Responding {
@@ -55,16 +55,16 @@ const (
 // deadline regardless of a shutdown in progress.
 func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.ShutdownPlan, timeout time.Duration,
 	drained func(lingering []string)) (shutdown context.Context, cancel context.CancelFunc) {
-	shutdown, cancel = s.host.WithTimeout(ctx, cmp.Or(timeout, maxShutdownDuration))
+	shutdown, cancel = s.Host.WithTimeout(ctx, cmp.Or(timeout, maxShutdownDuration))
 	var progressed atomic.Bool // The controller sets it outside the host.
 	plan.OnProgress = func() { progressed.Store(true) }
-	s.host.Go(func() {
+	s.Host.Go(func() {
 		if lingering := s.postgres.ExpediteShutdown(shutdown, plan); len(lingering) > 0 && shutdown.Err() == nil {
 			drained(lingering)
 		}
 	})
 	if timeout == 0 {
-		s.host.Go(func() {
+		s.Host.Go(func() {
 			defer cancel()
 			s.awaitShutdownStall(shutdown, &progressed)
 		})
@@ -74,10 +74,10 @@ func (s *Server) SuperviseShutdown(ctx context.Context, plan postgres.ShutdownPl
 
 // awaitShutdownStall returns when progressed has not been set for shutdownStallTimeout, or when ctx ends.
 func (s *Server) awaitShutdownStall(ctx context.Context, progressed *atomic.Bool) {
-	progressAt := s.host.Now()
-	for s.host.Now()-progressAt < shutdownStallTimeout && sched.Sleep(ctx, s.host, time.Second) {
+	progressAt := s.Host.Now()
+	for s.Host.Now()-progressAt < shutdownStallTimeout && sched.Sleep(ctx, s.Host, time.Second) {
 		if progressed.Swap(false) {
-			progressAt = s.host.Now()
+			progressAt = s.Host.Now()
 		}
 	}
 }

@@ -35,7 +35,7 @@ func (st *loopStall) recordObservation(now time.Duration, seen postgres.Status) 
 
 // TrackLoopStall is called in every HA cycle, before the server's status is refreshed.
 func (s *Server) TrackLoopStall() {
-	now := s.host.Now()
+	now := s.Host.Now()
 	st := &s.loopStall
 	missedDisconnect := st.receiverDownAt != 0 && now-st.receiverDownAt > loopStallThreshold
 	if !st.loopHasRun || now-st.lastCycleAt > s.config.LoopWait+time.Second || missedDisconnect {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
@@ -35,7 +36,7 @@ func TestDisconnectDuringDCSRead(t *testing.T) {
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			clock := &manualClock{now: time.Minute}
-			s := &Server{host: clock, config: &settings.Config{}}
+			s := &Server{Env: component.Env{Host: clock}, config: &settings.Config{}}
 			s.config.LoopWait = 10 * time.Second
 			s.RequireWALCheckAfterStall(clock.now, false)
 

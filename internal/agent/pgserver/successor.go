@@ -32,7 +32,7 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		goalAt        time.Duration
 		firstReplayed wal.LSN
 	)
-	began := s.host.Now()
+	began := s.Host.Now()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
 		senders := s.ObserveNow(ctx).Walsenders
 		i := slices.IndexFunc(senders, func(w postgres.Walsender) bool {
@@ -41,16 +41,16 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		if i >= 0 {
 			sender = senders[i]
 			firstReplayed = cmp.Or(firstReplayed, sender.Replayed)
-			if goal == 0 || s.host.Now()-goalAt > policy.MaxReplayLag {
+			if goal == 0 || s.Host.Now()-goalAt > policy.MaxReplayLag {
 				goal = sender.Flushed
-				goalAt = s.host.Now()
+				goalAt = s.Host.Now()
 			}
 			if goal != 0 && api.HasReplayCaughtUp(sender.Replayed, goal) {
 				return nil
 			}
 		}
 		switch {
-		case s.host.Now()-began < api.CandidateReplayTimeout && sched.Sleep(ctx, s.host, delay):
+		case s.Host.Now()-began < api.CandidateReplayTimeout && sched.Sleep(ctx, s.Host, delay):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
@@ -110,7 +110,7 @@ func (s *Server) AwaitCandidateFlush(ctx context.Context, target string) error {
 	if target == "" || target == cluster.RemotePrimary {
 		return nil
 	}
-	began := s.host.Now()
+	began := s.Host.Now()
 	seen := s.ObserveNow(ctx)
 	mark := seen.Current
 	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
@@ -118,7 +118,7 @@ func (s *Server) AwaitCandidateFlush(ctx context.Context, target string) error {
 		switch {
 		case i >= 0 && mark != 0 && seen.Walsenders[i].Flushed >= mark:
 			return nil
-		case s.host.Now()-began < candidateReceiveTimeout && sched.Sleep(ctx, s.host, pause):
+		case s.Host.Now()-began < candidateReceiveTimeout && sched.Sleep(ctx, s.Host, pause):
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:

@@ -43,10 +43,10 @@ func (s *Sender) Reconcile(ctx context.Context, isLeader bool) {
 	if !s.primaryStart.Equal(s.server.PostmasterStart) {
 		s.primaryStart = s.server.PostmasterStart
 		s.cleanedUp = false
-		s.nextRoundAt = s.host.Now() + startDelay
+		s.nextRoundAt = s.Host.Now() + startDelay
 	}
 	switch {
-	case s.running || s.warmingCandidates > 0 || s.host.Now() < s.nextRoundAt:
+	case s.running || s.warmingCandidates > 0 || s.Host.Now() < s.nextRoundAt:
 	case !s.cleanedUp:
 		s.cleanedUp = true
 		s.startInBackground(ctx, cleanupTimeout, func() bool { return true }, s.dropLeftoverFunctions)
@@ -67,9 +67,9 @@ func (s *Sender) prewarmsContinuously() bool {
 }
 
 func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {
-	ctx, cancel := withTimeoutWhile(ctx, s.host, timeout, holds)
+	ctx, cancel := withTimeoutWhile(ctx, s.Host, timeout, holds)
 	s.running, s.cancel = true, cancel
-	s.host.Go(func() {
+	s.Host.Go(func() {
 		work(ctx)
 		cancel()
 		s.running = false
@@ -82,7 +82,7 @@ func (s *Sender) dropLeftoverFunctions(ctx context.Context) {
 	case errors.Is(ctx.Err(), context.Canceled):
 		s.cleanedUp = false
 	case err != nil:
-		s.log.Warn("failed to check for temporary functions left by prewarming", "error", err)
+		s.Log.Warn("failed to check for temporary functions left by prewarming", "error", err)
 	}
 }
 
@@ -100,9 +100,9 @@ func (s *Sender) promotableStandbys() (members []cluster.Member) {
 
 // runRound lists the hot pages once and has all promotable standbys load them concurrently.
 func (s *Sender) runRound(ctx context.Context) {
-	began := s.host.Now()
+	began := s.Host.Now()
 	pages, listErr := s.postgres.HotPages(ctx)
-	interval := max(minRoundInterval, listingCostFactor*(s.host.Now()-began))
+	interval := max(minRoundInterval, listingCostFactor*(s.Host.Now()-began))
 	if listErr != nil {
 		interval = minRoundInterval
 	}
@@ -115,15 +115,15 @@ func (s *Sender) runRound(ctx context.Context) {
 			s.logRoundResult(ctx, m.Name, listErr)
 		default:
 			pending++
-			s.host.Go(func() {
+			s.Host.Go(func() {
 				_, err := s.send(ctx, m, api.PrewarmRequest{Pages: pages, Throttled: true}, began+roundTimeout)
 				s.logRoundResult(ctx, m.Name, err)
 				pending--
 			})
 		}
 	}
-	s.host.Await(ctx, sched.NoTimeout, func() bool { return pending == 0 })
-	s.nextRoundAt = s.host.Now() + interval
+	s.Host.Await(ctx, sched.NoTimeout, func() bool { return pending == 0 })
+	s.nextRoundAt = s.Host.Now() + interval
 }
 
 // logRoundResult logs a failure unless the previous round had the same one or this one was canceled.
@@ -133,6 +133,6 @@ func (s *Sender) logRoundResult(ctx context.Context, member string, err error) {
 		delete(s.lastErrors, member)
 	case !errors.Is(ctx.Err(), context.Canceled) && err.Error() != s.lastErrors[member]:
 		s.lastErrors[member] = err.Error()
-		s.log.Warn("failed to prewarm a standby; will retry", "standby", member, "error", err)
+		s.Log.Warn("failed to prewarm a standby; will retry", "standby", member, "error", err)
 	}
 }

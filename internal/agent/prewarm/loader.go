@@ -28,9 +28,7 @@ const (
 
 // Loader loads the leader's hot pages on a standby.
 type Loader struct {
-	self     component.Identity
-	host     sched.Host
-	inbox    *component.Inbox
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -53,9 +51,7 @@ type residencyMeasurement struct {
 func NewLoader(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server) *Loader {
 	return &Loader{
-		self:     env.Self,
-		host:     env.Host,
-		inbox:    env.Inbox,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -69,13 +65,13 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	switch {
 	case l.config.Prewarm == dynconfig.PrewarmOff:
 		return postgres.Warmth{}, errors.New("prewarm is off")
-	case q.Scope != l.self.Scope || !l.isStandbyOf(q.Leader):
-		return postgres.Warmth{}, fmt.Errorf("%s is not a running standby of the sender", l.self.Name)
+	case q.Scope != l.Self.Scope || !l.isStandbyOf(q.Leader):
+		return postgres.Warmth{}, fmt.Errorf("%s is not a running standby of the sender", l.Self.Name)
 	}
 	l.Cancel()
 	seconds := min(q.Seconds, maxRequestDuration.Seconds())
-	ctx, cancel := withTimeoutWhile(ctx, l.host, time.Duration(seconds*float64(time.Second)), func() bool {
-		return l.isStandbyOf(q.Leader) && !l.inbox.Closed()
+	ctx, cancel := withTimeoutWhile(ctx, l.Host, time.Duration(seconds*float64(time.Second)), func() bool {
+		return l.isStandbyOf(q.Leader) && !l.Inbox.Closed()
 	})
 	defer cancel()
 	l.cancel = cancel
@@ -88,8 +84,8 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 		return postgres.Warmth{}, err
 	}
 	l.last = &residencyMeasurement{
-		Warmth:          api.Warmth{Warmth: warmth, MeasuredAt: l.host.Date()},
-		at:              l.host.Now(),
+		Warmth:          api.Warmth{Warmth: warmth, MeasuredAt: l.Host.Date()},
+		at:              l.Host.Now(),
 		leader:          q.Leader,
 		postmasterStart: postmasterStart,
 	}
@@ -111,7 +107,7 @@ func (l *Loader) Cancel() {
 // if it was made for another leader or before a restart of PostgreSQL.
 func (l *Loader) LatestResidency() *api.Warmth {
 	m := l.last
-	if m == nil || l.host.Now()-m.at > residencyMaxAge {
+	if m == nil || l.Host.Now()-m.at > residencyMaxAge {
 		return nil
 	}
 	if !l.isStandbyOf(m.leader) || !l.server.PostmasterStart.Equal(m.postmasterStart) {

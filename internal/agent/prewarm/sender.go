@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -22,9 +21,7 @@ import (
 
 // Sender sends the primary's hot pages to standbys.
 type Sender struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -46,9 +43,7 @@ type Sender struct {
 func NewSender(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, client peers.Client) *Sender {
 	return &Sender{
-		self:       env.Self,
-		host:       env.Host,
-		log:        env.Log,
+		Env:        env,
 		store:      store,
 		config:     config,
 		postgres:   pg,
@@ -68,19 +63,19 @@ func (s *Sender) WarmCandidate(ctx context.Context, candidate cluster.Member, ti
 	s.Cancel()
 	s.warmingCandidates++
 	defer func() { s.warmingCandidates-- }()
-	began := s.host.Now()
-	ctx, cancel := withTimeoutWhile(ctx, s.host, timeout, proceed)
+	began := s.Host.Now()
+	ctx, cancel := withTimeoutWhile(ctx, s.Host, timeout, proceed)
 	defer cancel()
 	warmth, err := s.prewarmMember(ctx, candidate, began+timeout)
-	took := (s.host.Now() - began).Round(time.Millisecond)
+	took := (s.Host.Now() - began).Round(time.Millisecond)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
-		s.log.Info("switchover continues without prewarming", "candidate", candidate.Name, "cause", err)
+		s.Log.Info("switchover continues without prewarming", "candidate", candidate.Name, "cause", err)
 	case err != nil:
-		s.log.Warn("failed to prewarm the candidate; switchover continues", "candidate", candidate.Name,
+		s.Log.Warn("failed to prewarm the candidate; switchover continues", "candidate", candidate.Name,
 			"duration", took, "error", explainContextError(ctx, err))
 	case warmth.HotPages > 0:
-		s.log.Info("prewarmed the candidate", "candidate", candidate.Name, "hot_pages", warmth.HotPages,
+		s.Log.Info("prewarmed the candidate", "candidate", candidate.Name, "hot_pages", warmth.HotPages,
 			"resident_pages", warmth.ResidentPages, "duration", took)
 	}
 }
@@ -127,11 +122,11 @@ func (s *Sender) send(ctx context.Context, m cluster.Member, q api.PrewarmReques
 	if err != nil {
 		return postgres.Warmth{}, err
 	}
-	q.Scope = s.self.Scope
-	q.Leader = s.self.Name
-	q.Seconds = (deadline - s.host.Now()).Seconds()
+	q.Scope = s.Self.Scope
+	q.Leader = s.Self.Name
+	q.Seconds = (deadline - s.Host.Now()).Seconds()
 	// Encoding several megabytes must not stall the other activities.
-	body, err := sched.Call(s.host, func() ([]byte, error) { return json.Marshal(q) })
+	body, err := sched.Call(s.Host, func() ([]byte, error) { return json.Marshal(q) })
 	if err != nil {
 		return postgres.Warmth{}, err
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -22,9 +21,7 @@ import (
 // BacklogArchiver archives the WAL that previous leaders had not archived when they failed, and publishes the archive
 // position (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
 type BacklogArchiver struct {
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -49,9 +46,7 @@ type BacklogArchiver struct {
 func NewBacklogArchiver(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder) *BacklogArchiver {
 	return &BacklogArchiver{
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -91,7 +86,7 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 		a.missingWALFiles = nil
 		a.leaderPosition = 0
 		a.backoff = archiveMinBackoff
-		a.nextAttemptAt = a.host.Now() + a.config.LoopWait // leave the first moments to clients
+		a.nextAttemptAt = a.Host.Now() + a.config.LoopWait // leave the first moments to clients
 		// The archive needs the history files of skipped timelines even if the last leader has published no position.
 		hasSkipped := seen.History.BranchPoint(seen.Timeline).Timeline+1 < seen.Timeline
 		hasNoBacklog := len(seen.History.Switches) == 0 || last.Until == 0 && !hasSkipped
@@ -113,13 +108,13 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 // them.
 func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	_, isLeader := a.lease.LatestEpoch()
-	seen, now := a.server.Status, a.host.Now()
+	seen, now := a.server.Status, a.Host.Now()
 	a.reportStall(isLeader)
 	if !isLeader {
 		if a.timeline = 0; a.cancel != nil {
 			a.cancel() // A former leader must stop archiving, because as a replica it restores WAL from the archive.
 		}
-		a.problems.Clear(problemcode.ArchiveFailing, problemcode.ArchiveGap)
+		a.Problems.Clear(problemcode.ArchiveFailing, problemcode.ArchiveGap)
 		return
 	}
 	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
@@ -128,19 +123,19 @@ func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	}
 	a.inFlight = true
 	of, from := a.timeline, a.backlogStartLSN
-	call, cancel := a.host.WithTimeout(ctx, archiveTimeout)
+	call, cancel := a.Host.WithTimeout(ctx, archiveTimeout)
 	a.cancel = cancel
-	a.host.Go(func() {
+	a.Host.Go(func() {
 		defer cancel()
 		missing, err := a.postgres.ArchiveInheritedWAL(call, from, seen.History)
-		a.inbox.Post(func() { a.handleResult(of, missing, err) })
+		a.Inbox.Post(func() { a.handleResult(of, missing, err) })
 	})
 }
 
 // reportStall reports a problem while PostgreSQL's archiver on the leader makes no progress. It needs only the archive
 // position, which every observation includes, so it cannot tell a failing command from one that hangs.
 func (a *BacklogArchiver) reportStall(isLeader bool) {
-	seen, now := a.server.Status, a.host.Now()
+	seen, now := a.server.Status, a.Host.Now()
 	if isLeader && !seen.Responding {
 		return
 	}
@@ -153,10 +148,10 @@ func (a *BacklogArchiver) reportStall(isLeader bool) {
 		a.oldestPendingLSN, a.pendingSince = oldest, now
 	}
 	if oldest == 0 || now-a.pendingSince < archiveStallTimeout {
-		a.problems.Clear(problemcode.ArchiveStalled)
+		a.Problems.Clear(problemcode.ArchiveStalled)
 		return
 	}
-	a.problems.Set(problemcode.ArchiveStalled,
+	a.Problems.Set(problemcode.ArchiveStalled,
 		"WAL archiving has made no progress for at least a minute, so WAL accumulates in pg_wal and backups cannot be "+
 			"recovered past "+oldest.String(),
 		"check the archive; `pgregent check` shows what is wrong with a backup repository, and the PostgreSQL log has the error, if any")
@@ -167,10 +162,10 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	if of != a.timeline {
 		return
 	}
-	a.nextAttemptAt, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
+	a.nextAttemptAt, a.backoff = a.Host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
 	if err != nil {
 		if a.backoff > archiveReportAfter {
-			a.problems.Set(problemcode.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
+			a.Problems.Set(problemcode.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
 				"check the archive; pgregent keeps retrying")
 		}
 		return
@@ -182,13 +177,13 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	if len(missing) > 2 {
 		a.missingWALFiles = []string{missing[0], missing[len(missing)-1]}
 	}
-	a.problems.Clear(problemcode.ArchiveFailing)
+	a.Problems.Clear(problemcode.ArchiveFailing)
 	cause := ""
 	if len(a.missingWALFiles) > 0 {
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
-	a.problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
+	a.Problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
 }
 
 // setLeaderArchivedLSN records the archive position that the leader reported directly, or 0 when the leader is not

@@ -50,7 +50,7 @@ func (s *Slots) UpdateConsumerBacklogAges() map[string]time.Duration {
 		s.consumers = nil
 		return nil
 	}
-	return s.consumers.observe(s.server.Slots, s.server.Position().LSN, s.host.Now()-s.server.StatusAge())
+	return s.consumers.observe(s.server.Slots, s.server.Position().LSN, s.Host.Now()-s.server.StatusAge())
 }
 
 // slotsAhead records, by name, the first observation in which a slot had confirmed a position beyond the end of WAL.
@@ -86,7 +86,7 @@ func (s *Slots) reportSlotsAheadOfWAL() {
 		slots = s.server.Slots
 	}
 	var found []problem.Problem
-	for _, name := range s.ahead.observe(slots, end, s.host.Now()-s.server.StatusAge()) {
+	for _, name := range s.ahead.observe(slots, end, s.Host.Now()-s.server.StatusAge()) {
 		found = append(found, problem.Problem{
 			Code:    problemcode.SlotAheadOfWAL,
 			Subject: name,
@@ -95,5 +95,5 @@ func (s *Slots) reportSlotsAheadOfWAL() {
 			Remedy: fmt.Sprintf("stop the consumer, run `SELECT pg_drop_replication_slot('%s')`, and initialize the consumer again", name),
 		})
 	}
-	s.problems.ReplaceForSource(component.SourceSlotsAhead, found)
+	s.Problems.ReplaceForSource(component.SourceSlotsAhead, found)
 }

@@ -46,7 +46,7 @@ func (c *Sync) reconcileStandbyNamesOnReplica(ctx context.Context) {
 		_, err := c.postgres.SetSyncStandbys(ctx, want.value)
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.replicaStandbyNames = want
-			c.inbox.WakeLoop() // The slots and settings had to wait for this call.
+			c.Inbox.WakeLoop() // The slots and settings had to wait for this call.
 		}
 		return err
 	})
@@ -58,7 +58,7 @@ func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switc
 // shouldAwaitFirstStandby reports whether commits keep waiting although no standby streams, even if the mode is not
 // strict.
 func (c *Sync) shouldAwaitFirstStandby() bool {
-	absentFor := c.host.Now() - c.standbyLastSeenAt
+	absentFor := c.Host.Now() - c.standbyLastSeenAt
 	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isExpectedToStream)
 	return absentFor < c.config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout
 }
@@ -97,11 +97,11 @@ func isReplaying(m cluster.Member) bool {
 
 // mayBecomeSynchronous reports whether nothing in a member's key keeps it from becoming a synchronous standby of this node.
 func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
-	if m.Name == c.self.Name {
+	if m.Name == c.Self.Name {
 		return false
 	}
-	allowed := !m.Tags.NoSync() && c.crossSitePlacement(c.self.Site).Allows(m.Site)
-	connects := !m.Tags.NoStream() && m.Unreachable[c.self.Name] == ""
+	allowed := !m.Tags.NoSync() && c.crossSitePlacement(c.Self.Site).Allows(m.Site)
+	connects := !m.Tags.NoStream() && m.Unreachable[c.Self.Name] == ""
 	usable := !m.Stopping && !m.Incomplete && !m.DiskFull && !m.DiskFailed
 	return allowed && connects && usable
 }
@@ -121,5 +121,5 @@ func (c *Sync) ShouldPostponeCheckpoint() bool {
 	}
 	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.store.Members, comingUp)
 	// A member that has diverged cannot be rewound before the checkpoint, so the delay is limited.
-	return changeIsDue && c.host.Now()-c.primarySince < syncrep.FirstStandbyTimeout+c.config.LoopWait
+	return changeIsDue && c.Host.Now()-c.primarySince < syncrep.FirstStandbyTimeout+c.config.LoopWait
 }

@@ -111,7 +111,7 @@ func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check, report := c.senderChecks[name], c.reportOf(name)
-		if check.observe(byName[name], c.server.Current, report, c.host.Now(), c.senderVerificationTimeout(report)) {
+		if check.observe(byName[name], c.server.Current, report, c.Host.Now(), c.senderVerificationTimeout(report)) {
 			needWAL = true
 		}
 		if !check.verified && check.passedAt != 0 { // The DCS may be applying the member's writes late.
@@ -121,14 +121,14 @@ func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 			suspects = append(suspects, impostorProblem(name, byName[name]))
 		}
 	}
-	c.problems.ReplaceForSource(component.SourceSenders, suspects)
+	c.Problems.ReplaceForSource(component.SourceSenders, suspects)
 	return needWAL
 }
 
 // acknowledgingMember returns the member name for an application name that commits wait for, may come to wait for, or
 // that is already being checked.
 func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
-	if m, running := c.memberByApplicationName(application); running && !m.Tags.NoSync() && m.Name != c.self.Name {
+	if m, running := c.memberByApplicationName(application); running && !m.Tags.NoSync() && m.Name != c.Self.Name {
 		return m.Name, true
 	}
 	for _, name := range slices.Concat(c.acks.Members, slices.Sorted(maps.Keys(c.senderChecks))) {
@@ -142,14 +142,14 @@ func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
 // reportOf returns what a member reports in its key and in its last response. A stream through another member does not count.
 func (c *Sync) reportOf(name string) (r memberReport) {
 	m, _ := c.store.Member(name)
-	if cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name; cascading {
+	if cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.Self.Name; cascading {
 		return r
 	}
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	if m.ReplicationState == cluster.ReplicationStreaming || unreported {
 		r.streamed = max(m.Location, m.ReceiveLSN)
 	}
-	now := c.host.Now()
+	now := c.Host.Now()
 	p := c.peers.LatestResponse(m, now)
 	if p.Polled {
 		r.observedAt = now - p.Age - p.EndAge

@@ -64,6 +64,6 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 		Then: []dcs.Op{dcs.Delete(cluster.KeyMemberRemoval)},
 	})
 	if err == nil && !returned {
-		s.log.Info("removed member", "name", request.Member, "slot", slot)
+		s.Log.Info("removed member", "name", request.Member, "slot", slot)
 	}
 }

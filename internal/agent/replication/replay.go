@@ -8,7 +8,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -33,9 +32,7 @@ const (
 
 // ReplayMonitor detects a standby whose WAL replay is paused or blocked.
 type ReplayMonitor struct {
-	self     component.Identity
-	host     sched.Host
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -56,9 +53,7 @@ type ReplayMonitor struct {
 func NewReplayMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server) *ReplayMonitor {
 	return &ReplayMonitor{
-		self:     env.Self,
-		host:     env.Host,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -70,7 +65,7 @@ func NewReplayMonitor(env component.Env, store *dcsstate.Store, config *settings
 // PostgreSQL's own pauses, for a parameter that is too low or at a recovery target, are reported elsewhere.
 func (r *ReplayMonitor) ReportPausedReplay() {
 	s := r.server
-	now := r.host.Now()
+	now := r.Host.Now()
 	pausedByPostgres := s.InsufficientParameter != "" || s.Control.Restore.Prepared
 	paused := s.Responding && s.ReplayPaused && !pausedByPostgres
 	if !r.wasPaused {
@@ -81,13 +76,13 @@ func (r *ReplayMonitor) ReportPausedReplay() {
 	if paused && now-r.pausedSince >= replayStalledAfter {
 		cause = "WAL replay is paused, so queries return stale data and a switchover to this member is refused"
 	}
-	r.problems.Set(problemcode.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
+	r.Problems.Set(problemcode.ReplayPaused, cause, "run `SELECT pg_wal_replay_resume()` on this member")
 }
 
 // IsPausedByOperator reports whether an operator has paused replay. A new leader does not wait for such a standby, so
 // the agent's own brief pause during a failover must not count.
 func (r *ReplayMonitor) IsPausedByOperator() bool {
-	return r.server.ReplayPaused && r.wasPaused && r.host.Now()-r.pausedSince >= maxAgentReplayPause
+	return r.server.ReplayPaused && r.wasPaused && r.Host.Now()-r.pausedSince >= maxAgentReplayPause
 }
 
 // UpdateStall returns how long replay has been observed at one position although the standby has WAL to replay. It returns 0
@@ -100,7 +95,7 @@ func (r *ReplayMonitor) UpdateStall() time.Duration {
 		r.backlogLSN = 0
 		return 0
 	}
-	observedAt := r.host.Now() - s.StatusAge()
+	observedAt := r.Host.Now() - s.StatusAge()
 	if r.backlogLSN != s.Replayed {
 		r.backlogLSN = s.Replayed
 		r.backlogSince = observedAt
@@ -115,7 +110,7 @@ func (r *ReplayMonitor) UpdateStall() time.Duration {
 // the primary, a standby with blocked replay therefore does not reconnect.
 func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	s := r.server
-	now := r.host.Now()
+	now := r.Host.Now()
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
 	blocked := disconnected && s.HasReplayBacklog()
 	if !blocked || slices.ContainsFunc(r.store.Members, r.canReplaceAsSyncStandby) {
@@ -123,7 +118,7 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	}
 	if !blocked {
 		r.replayLSN = 0
-		r.problems.Clear(problemcode.ReplayBlocked)
+		r.Problems.Clear(problemcode.ReplayBlocked)
 		return
 	}
 	if r.replayLSN != s.Replayed {
@@ -132,14 +127,14 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	}
 	cause := ""
 	remedy := "terminate the queries that block replay; if there are none, check the startup process and the disk"
-	if now-r.replayLSNSince >= replayStalledAfter && !r.problems.Has(problemcode.ReplayPaused) {
+	if now-r.replayLSNSince >= replayStalledAfter && !r.Problems.Has(problemcode.ReplayPaused) {
 		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
 		if s.ApplyDelay > 0 {
 			cause += " (recovery_min_apply_delay is " + s.ApplyDelay.String() + ")"
 			remedy = "remove recovery_min_apply_delay from its configuration and reload it, or wait for that delay"
 		}
 	}
-	r.problems.Set(problemcode.ReplayBlocked, cause, remedy)
+	r.Problems.Set(problemcode.ReplayBlocked, cause, remedy)
 
 	if r.config.SynchronousMode == "" || r.config.Pause {
 		return
@@ -148,8 +143,8 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 		return
 	}
 	r.nextUnblockAt = now + unblockReplayInterval
-	r.host.Go(func() {
-		call, cancel := r.host.WithTimeout(ctx, unblockReplayTimeout)
+	r.Host.Go(func() {
+		call, cancel := r.Host.WithTimeout(ctx, unblockReplayTimeout)
 		defer cancel()
 		r.postgres.UnblockReplay(call)
 	})
@@ -159,7 +154,7 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 // strict, a new primary waits for its first standby, whether or not that was synchronous before.
 func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
 	switch tags := r.config.Tags(); {
-	case r.store.Sync.IsVoter(r.self.Name):
+	case r.store.Sync.IsVoter(r.Self.Name):
 		return true
 	case tags.NoSync():
 		return false
@@ -168,12 +163,12 @@ func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
 	case tags.NoStream() || r.config.StandbyCluster:
 		return false
 	}
-	return r.host.Now()-r.dispensableAt >= soleStandbyQueryGrace
+	return r.Host.Now()-r.dispensableAt >= soleStandbyQueryGrace
 }
 
 // canReplaceAsSyncStandby reports whether another member can be the leader's synchronous standby.
 func (r *ReplayMonitor) canReplaceAsSyncStandby(m cluster.Member) bool {
-	isOtherStandby := m.Name != r.self.Name && m.Name != r.store.Leader.Name
+	isOtherStandby := m.Name != r.Self.Name && m.Name != r.store.Leader.Name
 	allowed := !m.Tags.NoSync() && !m.Tags.NoStream()
 	streams := m.ReplicationState == cluster.ReplicationStreaming
 	onTheWay := isReplaying(m) && len(m.Problems) == 0

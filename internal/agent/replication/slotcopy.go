@@ -38,7 +38,7 @@ func (s *Slots) recordMissingSlots(missing []string) {
 	if len(missing) == 0 {
 		s.missingSince = 0
 	} else if s.missingSince == 0 {
-		s.missingSince = max(s.host.Now(), 1)
+		s.missingSince = max(s.Host.Now(), 1)
 	}
 	s.missingSlots = missing
 }
@@ -48,9 +48,9 @@ func (s *Slots) slotsDueForCopy() []string {
 	if len(s.missingSlots) == 0 {
 		return nil
 	}
-	now, stagger := s.host.Now(), time.Duration(0)
+	now, stagger := s.Host.Now(), time.Duration(0)
 	for _, m := range s.store.Members {
-		if m.Name < s.self.Name && m.Name != s.store.Leader.Name && s.otherReplicaNeedsCopy(m) {
+		if m.Name < s.Self.Name && m.Name != s.store.Leader.Name && s.otherReplicaNeedsCopy(m) {
 			stagger += slotCopyRestartSpacing
 		}
 	}
@@ -74,8 +74,8 @@ func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 // DescribeSlotsAwaitingRestart lists the slots for which this replica needs a restart, or returns "".
 // The restart waits for that of another replica, because the leader could be left without a synchronous standby.
 func (s *Slots) DescribeSlotsAwaitingRestart() string {
-	if s.host.Now()-s.missingSince < slotCopyMaxWait && slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool {
-		return m.Name != s.self.Name && (m.State == cluster.StateRestarting || m.State == cluster.StateStarting)
+	if s.Host.Now()-s.missingSince < slotCopyMaxWait && slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool {
+		return m.Name != s.Self.Name && (m.State == cluster.StateRestarting || m.State == cluster.StateStarting)
 	}) {
 		return ""
 	}
@@ -90,17 +90,17 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 	}
 	var desired postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
 	var names []string
-	if s.inbox.RunInLoop(ctx, func() error { desired, names = s.lastDesired, s.slotsDueForCopy(); return nil }) != nil || len(names) == 0 {
+	if s.Inbox.RunInLoop(ctx, func() error { desired, names = s.lastDesired, s.slotsDueForCopy(); return nil }) != nil || len(names) == 0 {
 		return
 	}
-	err := sched.RunWithTimeout(ctx, s.host, slotSyncTimeout, func(ctx context.Context) error {
+	err := sched.RunWithTimeout(ctx, s.Host, slotSyncTimeout, func(ctx context.Context) error {
 		return s.postgres.CopySlots(ctx, desired, names)
 	})
 	if err != nil {
-		s.log.Warn("failed to copy logical slots", "slots", names, "error", err)
+		s.Log.Warn("failed to copy logical slots", "slots", names, "error", err)
 	}
-	s.inbox.Post(func() {
-		now := s.host.Now()
+	s.Inbox.Post(func() {
+		now := s.Host.Now()
 		if s.backoffBySlot == nil {
 			s.backoffBySlot = map[string]slotCopyBackoff{}
 		}
@@ -122,7 +122,7 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 func (s *Slots) switchoverNeedsSlotCatchUp() bool {
 	request := s.store.Failover
 	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
-		s.host.Now()-s.store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
+		s.Host.Now()-s.store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
 }
 
 // LogicalSlotTargets returns the positions that the logical slots should have on the next leader. Unless a switchover
@@ -148,7 +148,7 @@ func (s *Slots) AwaitCandidateSlots(ctx context.Context, to cluster.Member, cons
 	if len(consumers) == 0 || to.Pgregent == "" || to.APIURL == "" {
 		return
 	}
-	began := s.host.Now()
+	began := s.Host.Now()
 	for {
 		var late []string
 		a := s.peers.Poll(ctx, []cluster.Member{to})[0]
@@ -160,11 +160,11 @@ func (s *Slots) AwaitCandidateSlots(ctx context.Context, to cluster.Member, cons
 		if len(late) == 0 || ctx.Err() != nil {
 			return
 		}
-		if s.host.Now()-began >= slotsCatchUpTimeout {
+		if s.Host.Now()-began >= slotsCatchUpTimeout {
 			slices.Sort(late)
-			s.log.Warn("logical slots on the switchover candidate are not up to date", "candidate", to.Name, "slots", late)
+			s.Log.Warn("logical slots on the switchover candidate are not up to date", "candidate", to.Name, "slots", late)
 			return
 		}
-		sched.Sleep(ctx, s.host, slotsCatchUpInterval)
+		sched.Sleep(ctx, s.Host, slotsCatchUpInterval)
 	}
 }

@@ -23,7 +23,7 @@ func (h fixedTimeHost) Now() time.Duration { return h.now }
 // A replica does not restart for slots while another one is restarting, unless that takes too long.
 func TestSlotCopyWaitsForOtherRestart(t *testing.T) {
 	awaitingRestart := func(otherState string, missingFor time.Duration) string {
-		s := &Slots{self: component.Identity{Name: "b"}, host: fixedTimeHost{now: time.Second + missingFor}, store: &dcsstate.Store{}}
+		s := &Slots{Env: component.Env{Self: component.Identity{Name: "b"}, Host: fixedTimeHost{now: time.Second + missingFor}}, store: &dcsstate.Store{}}
 		s.store.Members = []cluster.Member{{Name: "b", State: cluster.StateRunning}, {Name: "c", State: otherState}}
 		s.missingSlots, s.missingSince = []string{"orders"}, time.Second
 		return s.DescribeSlotsAwaitingRestart()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
@@ -30,11 +29,7 @@ import (
 
 // Slots reconciles the replication slots of the local server.
 type Slots struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -67,11 +62,7 @@ type Slots struct {
 func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, peers *peers.Poller, archive *BacklogArchiver) *Slots {
 	return &Slots{
-		self:     env.Self,
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -95,7 +86,7 @@ const (
 // localPlanner returns the slotPlanner for this member's slots.
 func (s *Slots) localPlanner() slotPlanner {
 	_, isLeader := s.lease.LatestEpoch()
-	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
+	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.Self.Name, s.config.Tags(),
 		isLeader || s.server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
 	if withheld := s.withheldSlots().Names; len(withheld) > 0 {
@@ -122,14 +113,14 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
-		CurrentSite: s.self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots()}
+		CurrentSite: s.Self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots()}
 	wanted, _ := s.localPlanner().desiredSlots()
 	add := func(name string, at wal.LSN) {
 		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
 			st.Slots[name] = at
 		}
 	}
-	add(slotname.ForMember(s.self.Name), seen.Position().LSN)
+	add(slotname.ForMember(s.Self.Name), seen.Position().LSN)
 	for _, slot := range seen.Slots {
 		switch w, ok := wanted[slot.Name]; {
 		case !ok || w.Logical() != (slot.Type == "logical"):
@@ -145,7 +136,7 @@ func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 // retainedMemberSlots returns the slots of members that were present within member_slots_ttl, so that a returning
 // member finds its slot and its WAL. A new leader continues with the previous leader's list.
 func (s *Slots) retainedMemberSlots() []string {
-	now := s.host.Now()
+	now := s.Host.Now()
 	if s.memberLastSeenAt == nil {
 		s.memberLastSeenAt = map[string]time.Duration{}
 	}
@@ -218,7 +209,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
 		w.Direct = s.server.UpstreamMember().Is(o.leader)
 	}
-	s.problems.Set(problemcode.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
+	s.Problems.Set(problemcode.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
 }
 
@@ -241,7 +232,7 @@ func (s *Slots) hasRoomForArchiveSlot(w postgres.DesiredSlots) bool {
 // standbys wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the
 // last call failed.
 func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
-	since := s.host.Now() - s.lastSyncAt
+	since := s.Host.Now() - s.lastSyncAt
 	if s.retryNeeded || since >= slotSyncInterval && !s.slotsAreUpToDate(w) {
 		return true
 	}
@@ -306,10 +297,10 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	}
 	w := s.desiredSlots()
 	s.reportUnreadySlots()
-	if !s.isSyncDue(w) && !(asks && s.host.Now()-s.lastSyncAt >= every) {
+	if !s.isSyncDue(w) && !(asks && s.Host.Now()-s.lastSyncAt >= every) {
 		return
 	}
-	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.host.Now(), false
+	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.Host.Now(), false
 	s.lastObserved = s.server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
 	mustPublish := s.PublishesSlotsOnCreation() && s.lacksPhysicalSlot(w)
@@ -325,12 +316,12 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			s.lastDroppedSlot = w.Removed
 		}
 		if asks && every == slotsCatchUpInterval {
-			sched.Sleep(ctx, s.host, every)
-			s.inbox.WakeLoop() // Poll again.
+			sched.Sleep(ctx, s.Host, every)
+			s.Inbox.WakeLoop() // Poll again.
 		} else if len(missing) > 0 {
-			s.inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots.
+			s.Inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots.
 		} else if mustPublish && err == nil && !s.retryNeeded {
-			s.inbox.WakeLoop() // The next cycle publishes the new slot's position.
+			s.Inbox.WakeLoop() // The next cycle publishes the new slot's position.
 		}
 		return s.recordSyncResult(ctx, err)
 	})
@@ -377,7 +368,7 @@ func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 		return err
 	case err == nil:
 		s.failures, s.timeout = 0, 0
-		s.problems.Clear(problemcode.SlotUpdateFailed)
+		s.Problems.Clear(problemcode.SlotUpdateFailed)
 		return nil
 	case ctx.Err() != nil:
 		s.timeout = min(2*max(s.timeout, slotSyncTimeout), slotSyncMaxTimeout)
@@ -385,7 +376,7 @@ func (s *Slots) recordSyncResult(ctx context.Context, err error) error {
 	if s.failures++; s.failures < 2 {
 		return err
 	}
-	s.problems.Set(problemcode.SlotUpdateFailed, "failed to update replication slots: "+err.Error(), syncRemedy(err))
+	s.Problems.Set(problemcode.SlotUpdateFailed, "failed to update replication slots: "+err.Error(), syncRemedy(err))
 	return nil
 }
 
@@ -414,7 +405,7 @@ func (s *Slots) leaderPollInterval() (every time.Duration, ok bool) {
 // pollLeaderSlotPositions fetches the slot and archive positions from the leader.
 func (s *Slots) pollLeaderSlotPositions(ctx context.Context) {
 	leader, ok := s.store.Member(s.store.Leader.Name)
-	if !ok || leader.APIURL == "" || leader.Name == s.self.Name {
+	if !ok || leader.APIURL == "" || leader.Name == s.Self.Name {
 		return
 	}
 	if a := s.peers.Poll(ctx, []cluster.Member{leader})[0]; a.Err == nil && a.Status.Pgregent != nil {
@@ -518,7 +509,7 @@ const slotReadyTimeout = 2 * time.Minute
 // reportUnreadySlots reports logical slots that have not been ready for a failover for slotReadyTimeout.
 func (s *Slots) reportUnreadySlots() {
 	text := s.describeUnreadySlots()
-	switch now := s.host.Now(); {
+	switch now := s.Host.Now(); {
 	case text == "":
 		s.unreadySince = 0
 	case s.unreadySince == 0:
@@ -529,13 +520,13 @@ func (s *Slots) reportUnreadySlots() {
 	if text != "" {
 		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
 	}
-	s.problems.Set(problemcode.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
+	s.Problems.Set(problemcode.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
 		"remove a slot that is no longer needed with "+slotname.RemovalCommand("NAME"))
 }
 
 // LogUnreadySlots logs the slots whose consumers will lose changes. It never prevents the promotion.
 func (s *Slots) LogUnreadySlots() {
 	if text := s.describeUnreadySlots(); text != "" {
-		s.log.Warn("logical slots are not ready at promotion; their consumers must be resynchronized", "slots", text)
+		s.Log.Warn("logical slots are not ready at promotion; their consumers must be resynchronized", "slots", text)
 	}
 }

@@ -67,5 +67,5 @@ func (c *Sync) trackStalledStandbys() {
 		cause = "connected standbys confirm no WAL (" + strings.Join(names, ", ") + "), so commits wait unless other " +
 			"standbys can take their place"
 	}
-	c.problems.Set(problemcode.SyncStandbyStalled, cause, "check their WAL receivers, their disks and the network")
+	c.Problems.Set(problemcode.SyncStandbyStalled, cause, "check their WAL receivers, their disks and the network")
 }

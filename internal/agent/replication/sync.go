@@ -3,7 +3,6 @@ package replication
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -31,11 +30,7 @@ import (
 // Sync manages synchronous replication while this node is the leader. Package syncrep plans the steps. This
 // type applies them one at a time, each after the previous one has taken effect.
 type Sync struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -56,11 +51,7 @@ type Sync struct {
 func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
 	server *pgserver.Server, lease *leaseholder.Holder, lineage *lineage.Tracker, poller *peers.Poller) *Sync {
 	return &Sync{
-		self:     env.Self,
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -109,7 +100,7 @@ type primaryRunState struct {
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.store.Sync
-	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
+	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.Self.Name)
 	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
 	mayHaveSyncStandbys := !noSyncStandbys || c.store.ReadErr != nil || c.KeyMayBeOutdated()
 	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && mayHaveSyncStandbys)
@@ -131,7 +122,7 @@ func (c *Sync) admitClientsIfCaughtUp(ready syncrep.Names) {
 	}
 	if c.lineage.RejectClients && have >= c.acks.Count {
 		c.lineage.SetRejectClients(false)
-		c.log.Info("synchronous standbys caught up; accepting client connections")
+		c.Log.Info("synchronous standbys caught up; accepting client connections")
 	}
 }
 
@@ -147,7 +138,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 	isLeader := c.lease.HoldsLease()
 	on := c.config.SynchronousMode != ""
 	if !isLeader || !on {
-		c.problems.Clear(problemcode.SynchronousCommitOff, problemcode.CommitsBlocked, problemcode.NoSyncStandby,
+		c.Problems.Clear(problemcode.SynchronousCommitOff, problemcode.CommitsBlocked, problemcode.NoSyncStandby,
 			problemcode.SyncStandbyUnverified, problemcode.SyncStandbyStalled, problemcode.SyncStandbyNameInvalid, problemcode.SiteMissing)
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
@@ -178,11 +169,11 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		c.scheduleEarlyObservation(ctx)
 	case c.store.ReadErr != nil: // The standbys cannot be changed, but a primary that has restarted can admit clients.
 		c.admitClientsIfCaughtUp(c.targetState().Ready)
-	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.self.Name):
+	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.Self.Name):
 		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
 		return new(SyncKeyPutOp(VotesFromSyncKey(key)))
 	case key.Leader == "" && !(metadata.Asynchronous && len(c.eligibleStandbys()) > 0):
-		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
+		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
 	default:
 		return c.reconcileStep(ctx, syncrep.State{Acks: c.acks, Votes: VotesFromSyncKey(key)})
 	}
@@ -211,13 +202,13 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.acksKnown = false // Applying synchronous_standby_names again writes a WAL record.
 		c.scheduleEarlyObservation(ctx)
 	}
-	c.problems.Set(problemcode.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
-	c.problems.Set(problemcode.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
+	c.Problems.Set(problemcode.SyncStandbyNameInvalid, c.describeUnusableNames(), "rename the member")
+	c.Problems.Set(problemcode.SiteMissing, c.describeMissingSite(), "set site in the configuration of every member and restart the agents")
 	c.trackStalledStandbys()
 	wanted := c.targetState()
 	c.admitClientsIfCaughtUp(wanted.Ready)
 	if len(wanted.Active) > 0 {
-		c.standbyLastSeenAt, c.hadStandby = c.host.Now(), true
+		c.standbyLastSeenAt, c.hadStandby = c.Host.Now(), true
 		c.switchoverFrom = ""
 	}
 	// A standby may have streamed long after the last cycle that saw it, and must get a whole loop_wait to reconnect (invariant I6).
@@ -226,7 +217,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the
 		// suspected impostor could keep acknowledging commits.
-		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.self.Name}))
+		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
 	}
 	if len(wanted.Active) == 0 && !wanted.Strict && c.shouldAwaitFirstStandby() {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
@@ -263,7 +254,7 @@ func (c *Sync) ReportBlockedCommits() {
 				"is unavailable or rejects writes"
 		}
 	}
-	c.problems.Set(problemcode.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
+	c.Problems.Set(problemcode.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
 }
 
 // CommitsAreBlocked reports whether, at the last observation, the local primary rejected clients or had too few
@@ -311,7 +302,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 		detail, remedy := c.explainAbsentStandbys()
 		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
-	case c.acks.Count == 0 && c.problems.Has(problemcode.NoSyncStandby):
+	case c.acks.Count == 0 && c.Problems.Has(problemcode.NoSyncStandby):
 		// This text remains until setStandbyNames succeeds. The checkpointer makes commits wait, and it does not reload
 		// its configuration while a checkpoint writes at full speed (CheckpointWriteDelay in checkpointer.c).
 		p.Code = problemcode.NoSyncStandby
@@ -319,17 +310,17 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 			"so commits may exist only on this member"
 		p.Remedy = "wait for a running checkpoint to end, such as the one after a promotion; if this persists, read the agent's log"
 	}
-	c.problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
+	c.Problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
 
 // explainAbsentStandbys returns a suffix for the cause of a problem that names what excludes members, if anything
 // does, and the way to get a synchronous standby.
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 	var excluded, withoutSite []string
-	p := c.crossSitePlacement(c.self.Site)
+	p := c.crossSitePlacement(c.Self.Site)
 	for _, m := range c.store.Members {
 		switch {
-		case m.Name == c.self.Name:
+		case m.Name == c.Self.Name:
 		case m.Site == "" && !p.Allows(m.Site):
 			withoutSite = append(withoutSite, m.Name)
 		case m.Tags.NoSync() && p.Allows(m.Site):
@@ -360,13 +351,13 @@ func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 // synchronous_standby_names is in effect, but it is not yet known which standbys have the earlier commits.
 func (c *Sync) resetForNewPrimary(s postgres.Status) {
 	c.primaryRunState = primaryRunState{postmasterStart: s.PostmasterStart, standbyNames: s.SyncNames,
-		standbyLastSeenAt:   c.host.Now(),
+		standbyLastSeenAt:   c.Host.Now(),
 		syncKeyWriteInDoubt: true} // An earlier agent may have a write of the sync key in flight.
-	c.primarySince = c.host.Now()
+	c.primarySince = c.Host.Now()
 	c.senderChecks = map[string]*senderIdentityCheck{}
 	var err error
 	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {
-		c.log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
+		c.Log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
 	}
 }
 
@@ -390,11 +381,11 @@ func (c *Sync) setStandbyNames(ctx context.Context, acks syncrep.Acks) {
 			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
 		}
 		if text != c.standbyNames {
-			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.standbyNames, "(none)"), "new", cmp.Or(text, "(none)"))
+			c.Log.Info("updated synchronous_standby_names", "old", cmp.Or(c.standbyNames, "(none)"), "new", cmp.Or(text, "(none)"))
 		}
 		c.acks, c.standbyNames, c.pendingAcks, c.catchUpLSN, c.acksKnown = acks, text, nil, from, true
 		c.server.RequestObservation()
-		c.inbox.WakeLoop()
+		c.Inbox.WakeLoop()
 		return nil
 	})
 	if !begun {
@@ -409,11 +400,11 @@ func (c *Sync) scheduleEarlyObservation(ctx context.Context) {
 		return
 	}
 	c.refreshPending = true
-	c.host.Go(func() {
-		sched.Sleep(ctx, c.host, 50*time.Millisecond)
+	c.Host.Go(func() {
+		sched.Sleep(ctx, c.Host, 50*time.Millisecond)
 		c.refreshPending = false
 		c.server.RequestObservation()
-		c.inbox.WakeLoop()
+		c.Inbox.WakeLoop()
 	})
 }
 
@@ -431,7 +422,7 @@ func SyncKeyPutOp(v syncrep.Votes) dcs.Op {
 // targetState returns the target state of synchronous replication, using Patroni's selection rules.
 func (c *Sync) targetState() syncrep.Target {
 	d := c.config.Dynamic
-	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.self.Name,
+	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.Self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
 	var caughtUp []string
@@ -441,7 +432,7 @@ func (c *Sync) targetState() syncrep.Target {
 			caughtUp = append(caughtUp, s.name)
 		}
 	}
-	w.Active, w.Excluded = c.crossSitePlacement(c.self.Site).Select(standbys, w.Count, w.All), c.membersExcludedBySite()
+	w.Active, w.Excluded = c.crossSitePlacement(c.Self.Site).Select(standbys, w.Count, w.All), c.membersExcludedBySite()
 	w.Ready = syncrep.NewNames(slices.DeleteFunc(caughtUp, func(name string) bool { return !w.Active.Has(name) })...)
 	return w
 }
@@ -458,12 +449,12 @@ func (c *Sync) membersExcludedBySite() syncrep.Names {
 	for name, site := range c.store.LastSites {
 		members = append(members, cluster.Member{Name: name, Site: site})
 	}
-	return c.crossSitePlacement(c.self.Site).Excluded(members)
+	return c.crossSitePlacement(c.Self.Site).Excluded(members)
 }
 
 // describeMissingSite returns the cause of problemcode.SiteMissing for this leader, or "".
 func (c *Sync) describeMissingSite() string {
-	if c.config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.self.Site != "" {
+	if c.config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.Self.Site != "" {
 		return ""
 	}
 	return "synchronous_cross_site is " + string(c.config.SynchronousCrossSite) + ", but the leader has no site, so its " +
@@ -489,7 +480,7 @@ func (c *Sync) eligibleStandbys() []eligibleStandby {
 	most, at := wal.LSN(0), c.commitLSNSelector()
 	for _, s := range c.server.Walsenders {
 		m, ok := c.memberByApplicationName(s.ApplicationName)
-		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.self.Name
+		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.Self.Name
 		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, eligibleStandby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
@@ -553,7 +544,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	}
 	var acks syncrep.Acks
 	if key.Leader != "" {
-		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.self.Name, d.SynchronousNodeCount).Acks
+		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.Self.Name, d.SynchronousNodeCount).Acks
 		excluded := c.membersExcludedBySite()
 		acks = acks.Without(excluded)
 		// After a switchover within a site, the only remaining voter is the former leader, which synchronous_cross_site
@@ -562,7 +553,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 			acks = syncrep.Acks{}
 		}
 	}
-	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.self.Name)) {
+	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.Self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
 	_, err := c.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
@@ -576,18 +567,18 @@ func (c *Sync) AwaitRemovalFromSyncSet(ctx context.Context) {
 	if !c.blocksCommitsNeedlessly() {
 		return
 	}
-	began := c.host.Now()
-	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.blocksCommitsNeedlessly() })
-	c.log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.blocksCommitsNeedlessly(),
-		"duration", (c.host.Now() - began).Round(time.Millisecond))
-	sched.Sleep(ctx, c.host, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
+	began := c.Host.Now()
+	c.Host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.blocksCommitsNeedlessly() })
+	c.Log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.blocksCommitsNeedlessly(),
+		"duration", (c.Host.Now() - began).Round(time.Millisecond))
+	sched.Sleep(ctx, c.Host, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
 }
 
 // blocksCommitsNeedlessly reports whether every commit waits for this standby although the leader could do without it.
 func (c *Sync) blocksCommitsNeedlessly() bool {
 	key, leader := c.store.Sync, c.store.Leader.Name
-	return c.config.SynchronousMode != "" && c.store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.self.Name) &&
-		leader != c.self.Name && strings.EqualFold(leader, key.Leader) &&
+	return c.config.SynchronousMode != "" && c.store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.Self.Name) &&
+		leader != c.Self.Name && strings.EqualFold(leader, key.Leader) &&
 		(!c.config.SynchronousModeStrict || c.hasOtherSyncCandidate(leader))
 }
 
@@ -596,6 +587,6 @@ func (c *Sync) hasOtherSyncCandidate(leader string) bool {
 	primary, _ := c.store.Member(leader)
 	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
 		allowed := !m.Tags.NoSync() && c.crossSitePlacement(primary.Site).Allows(m.Site)
-		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && allowed
+		return m.Name != c.Self.Name && m.Name != leader && m.State == cluster.StateRunning && allowed
 	})
 }

@@ -59,7 +59,7 @@ func (s *Slots) reportUndeclaredSlots() {
 			Remedy: "run `" + declaration.EditConfigCommandLine(slot.Name) + "`, or accept the loss by listing it in ignore_slots",
 		})
 	}
-	s.problems.ReplaceForSource(component.SourceUndeclaredSlots, found)
+	s.Problems.ReplaceForSource(component.SourceUndeclaredSlots, found)
 }
 
 // SlotsLostByPromotion names the leader's logical slots, declared or not, whose consumers would lose changes if this replica

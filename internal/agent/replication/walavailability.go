@@ -9,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -30,10 +29,7 @@ const (
 // WALRemovalDetector detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop
 // and mostly appears to be streaming, so the only reliable sign is that its position does not advance.
 type WALRemovalDetector struct {
-	self     component.Identity
-	host     sched.Host
-	inbox    *component.Inbox
-	problems *component.Problems
+	component.Env
 	store    *dcsstate.Store
 	config   *settings.Config
 	postgres *pgserver.Controller
@@ -47,10 +43,7 @@ type WALRemovalDetector struct {
 func NewWALRemovalDetector(env component.Env, store *dcsstate.Store, config *settings.Config,
 	pg *pgserver.Controller, server *pgserver.Server) *WALRemovalDetector {
 	return &WALRemovalDetector{
-		self:     env.Self,
-		host:     env.Host,
-		inbox:    env.Inbox,
-		problems: env.Problems,
+		Env:      env,
 		store:    store,
 		config:   config,
 		postgres: pg,
@@ -83,21 +76,21 @@ type walGap struct {
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
 // advanced for a while. A standby leader checks the remote cluster, whose WAL ends at remoteLSN.
 func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
-	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
+	seen, now, leader, end := s.server.Status, s.Host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.clonedAt > cloneProblemRetention {
-		s.problems.Clear(problemcode.CloneFallback)
+		s.Problems.Clear(problemcode.CloneFallback)
 	}
-	if leader == s.self.Name && s.config.Remote.Host != "" {
+	if leader == s.Self.Name && s.config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, remoteLSN
 	}
 	if !seen.Responding && leader == s.leader {
 		return // Keep the result while the server is stopped for a clone.
 	}
 	at := seen.Position()
-	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.leader || at != s.stuckPosition ||
+	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.Self.Name || leader != s.leader || at != s.stuckPosition ||
 		end <= at.LSN {
 		s.walGap = walGap{leader: leader, stuckPosition: at, stuckSince: now, checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
-		s.problems.Clear(problemcode.WALRemoved)
+		s.Problems.Clear(problemcode.WALRemoved)
 		return
 	}
 	if now-s.stuckSince < walCheckDelay || now < s.nextCheckAt || s.checking || s.config.Tags().NoStream() {
@@ -114,11 +107,11 @@ func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 	}
 	s.checking = true
 	archive := seen.RestoreCommand
-	s.host.Go(func() {
-		call, cancel := s.host.WithTimeout(ctx, 2*component.ProbeTimeout)
+	s.Host.Go(func() {
+		call, cancel := s.Host.WithTimeout(ctx, 2*component.ProbeTimeout)
 		defer cancel()
 		gone, noCopy := s.checkWALRemoved(call, sources, at)
-		s.inbox.Post(func() { s.handleCheckResult(leader, at, archive, gone, noCopy) })
+		s.Inbox.Post(func() { s.handleCheckResult(leader, at, archive, gone, noCopy) })
 	})
 }
 
@@ -137,7 +130,7 @@ func (s *WALRemovalDetector) checkWALRemoved(ctx context.Context, sources []post
 // handleCheckResult processes the result of a check. The WAL counts as removed only after two consecutive checks,
 // because the replica may just have restored the WAL from the archive.
 func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
-	now := s.host.Now()
+	now := s.Host.Now()
 	s.checking = false
 	if s.leader != leader || s.stuckPosition != at {
 		return
@@ -146,7 +139,7 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 	s.nextCheckAt = now + s.checkBackoff
 	if !gone {
 		s.consecutiveMisses, s.MissingWALMessage, s.CloneBlockedReason = 0, "", ""
-		s.problems.Clear(problemcode.WALRemoved)
+		s.Problems.Clear(problemcode.WALRemoved)
 		return
 	}
 	s.consecutiveMisses++
@@ -164,7 +157,7 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 		cause += ", and the replica cannot be reinitialized: " + noCopy.Error()
 		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"
 	}
-	s.problems.Set(problemcode.WALRemoved, cause, remedy)
+	s.Problems.Set(problemcode.WALRemoved, cause, remedy)
 	if archive && now-s.stuckSince < walArchiveWait || now < s.nextRecloneAt {
 		return
 	}
@@ -177,8 +170,8 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 // ResetAfterClone forgets the missing WAL. If WAL was missing, it also doubles the delay before the next automatic
 // clone.
 func (s *WALRemovalDetector) ResetAfterClone() {
-	s.clonedAt = s.host.Now()
-	now, after := s.host.Now(), walGap{checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
+	s.clonedAt = s.Host.Now()
+	now, after := s.Host.Now(), walGap{checking: s.checking, nextRecloneAt: s.nextRecloneAt, recloneBackoff: s.recloneBackoff}
 	if s.MissingWALMessage != "" {
 		if now > s.nextRecloneAt+recloneMaxBackoff {
 			after.recloneBackoff = 0
@@ -192,7 +185,7 @@ func (s *WALRemovalDetector) ResetAfterClone() {
 // ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off
 // exponentially, because each attempt costs the leader a session and both servers a log line.
 func (s *WALRemovalDetector) ShouldRetryReceiver() bool {
-	now := s.host.Now()
+	now := s.Host.Now()
 	if now-s.lastReceiverRetryAt < s.receiverRetryBackoff {
 		return false
 	}

@@ -65,7 +65,7 @@ func (s *Slots) withheldSlots() cluster.WithheldSlots {
 func (s *Slots) postponeLogicalSlots(w *postgres.DesiredSlots) {
 	seen, leader := s.server.Status, s.store.Leader.Name
 	hasKnownHistory := seen.Role == postgres.RolePrimary && (seen.Timeline <= 1 || seen.History.Tip == seen.Timeline)
-	followsLeader := seen.Role == postgres.RoleReplica && leader != "" && leader != s.self.Name
+	followsLeader := seen.Role == postgres.RoleReplica && leader != "" && leader != s.Self.Name
 	if hasKnownHistory || followsLeader {
 		return
 	}
@@ -152,5 +152,5 @@ func (s *Slots) reportWithheldSlots() {
 			})
 		}
 	}
-	s.problems.ReplaceForSource(component.SourceWithheldSlots, found)
+	s.Problems.ReplaceForSource(component.SourceWithheldSlots, found)
 }

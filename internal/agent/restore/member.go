@@ -5,7 +5,6 @@ package restore
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -43,9 +42,7 @@ type Restorer interface {
 
 // Member is this member's part in a restore in place. It does nothing while there is none.
 type Member struct {
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
+	component.Env
 	store    *dcsstate.Store
 	server   *pgserver.Server
 	restorer Restorer // nil if the member has no backup tool
@@ -71,9 +68,7 @@ type job struct {
 // New returns a Member without any job. restorer may be nil.
 func New(env component.Env, store *dcsstate.Store, server *pgserver.Server, restorer Restorer) *Member {
 	return &Member{
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
+		Env:      env,
 		store:    store,
 		server:   server,
 		restorer: restorer,
@@ -90,9 +85,9 @@ func (m *Member) Observe() {
 		return
 	}
 	if r.Active() || r.ID == m.seenID {
-		m.log.Info("restore in place changed state", "state", string(r.State), "target", r.Target, "errors", r.Errors)
+		m.Log.Info("restore in place changed state", "state", string(r.State), "target", r.Target, "errors", r.Errors)
 	}
-	m.seenID, m.seenState, m.stateSeenAt = r.ID, r.State, m.host.Now()
+	m.seenID, m.seenState, m.stateSeenAt = r.ID, r.State, m.Host.Now()
 	if m.restorer == nil && r.Active() {
 		m.outcome = cluster.MemberRestore{ID: r.ID, State: cluster.MemberFailed, Detail: errNoRestorer.Error()}
 	}
@@ -157,17 +152,17 @@ func (m *Member) StartJob(ctx context.Context, a planned.StartRestoreJob, checkp
 	case planned.JobFork, planned.JobJoin:
 		timeout = planned.ForkTimeout
 	}
-	ctx, cancel := m.host.WithTimeout(ctx, timeout)
+	ctx, cancel := m.Host.WithTimeout(ctx, timeout)
 	j := &job{RestoreJob: planned.RestoreJob{Kind: a.Kind, ID: a.ID, Running: true}, cancel: cancel}
 	if last := m.job; last != nil && last.Failed != "" {
 		j.Failures = last.Failures
 	}
 	m.job = j
-	m.host.Go(func() {
+	m.Host.Go(func() {
 		defer cancel()
 		defer m.lock()()
 		staged, err := m.run(ctx, j, checkpointLimit, used)
-		m.inbox.Post(func() { m.endJob(j, staged, err) })
+		m.Inbox.Post(func() { m.endJob(j, staged, err) })
 	})
 }
 
@@ -203,20 +198,20 @@ func (m *Member) call(f func(Restorer) error) error {
 	if m.restorer == nil {
 		return errNoRestorer
 	}
-	return sched.CallErr(m.host, func() error { return f(m.restorer) })
+	return sched.CallErr(m.Host, func() error { return f(m.restorer) })
 }
 
 // maxDetailLength limits the size of an error in the member key, in bytes.
 const maxDetailLength = 1000
 
 func (m *Member) endJob(j *job, staged feature.Copy, err error) {
-	j.Running, j.endedAt = false, m.host.Now()
+	j.Running, j.endedAt = false, m.Host.Now()
 	switch {
 	case err != nil:
 		text := component.OneLine(err.Error())
 		j.Failed = strings.ToValidUTF8(text[:min(len(text), maxDetailLength)], "")
 		j.Failures++
-		m.log.Warn("step of the restore in place failed", "job", string(j.Kind), "error", err)
+		m.Log.Warn("step of the restore in place failed", "job", string(j.Kind), "error", err)
 		if j.Kind != planned.JobRemove && j.Kind != planned.JobWithdraw {
 			m.outcome = cluster.MemberRestore{ID: j.ID, State: cluster.MemberFailed, Detail: j.Failed}
 		}
@@ -245,7 +240,7 @@ func (m *Member) Reserve() (release func()) {
 }
 
 func (m *Member) lock() (unlock func()) {
-	m.host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
+	m.Host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
 	m.inUse = true
 	return func() { m.inUse = false }
 }

@@ -78,7 +78,7 @@ func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
 // DCS, and a reload can bring them.
 func (c *Config) reportUnsupported() {
 	unmet := UnmetRequirements(c.options.Capabilities, pgsettings.Stack(c.overlay.Settings, c.options.Local), c.Dynamic)
-	c.problems.Set(problemcode.CapabilityMissing, describeRequirements(unmet),
+	c.Problems.Set(problemcode.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
 	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r capabilityRequirement) bool {
 		return !r.requiredForLeader

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
@@ -47,13 +46,10 @@ type Options struct {
 // Other tools can write invalid values to the config key. Each invalid value is reported, and its last valid value
 // stays in effect.
 type Config struct {
-	host     sched.Host
-	log      *slog.Logger
-	disk     component.Disk
-	inbox    *component.Inbox
-	problems *component.Problems
-	store    *dcsstate.Store
-	options  Options
+	component.Env
+	disk    component.Disk
+	store   *dcsstate.Store
+	options Options
 
 	dynconfig.Dynamic
 	Settings       postgres.Settings
@@ -85,11 +81,8 @@ type Config struct {
 // New returns the configuration that applies until the DCS is read: the local settings and bootstrap.dcs.
 func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 	return &Config{
-		host:           env.Host,
-		log:            env.Log,
+		Env:            env,
 		disk:           env.DataDisk,
-		inbox:          env.Inbox,
-		problems:       env.Problems,
 		store:          store,
 		options:        options,
 		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
@@ -120,11 +113,11 @@ func (c *Config) Load() {
 	case errors.Is(err, fs.ErrNotExist):
 		return
 	case err != nil:
-		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
+		c.Log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 		return
 	}
 	c.applyDynamic(c.usableDynamicConfig(cluster.Config{Raw: raw, Dynamic: dynconfig.Parse(raw)}))
-	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicConfigFileName)
+	c.Log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicConfigFileName)
 }
 
 // usableDynamicConfig returns the valid and permitted part of a configuration.
@@ -207,7 +200,7 @@ func (c *Config) SetSlotSettings(s postgres.SlotSettings) { c.slotSettings, c.Se
 // ApplyFromDCS applies the configuration last read from the DCS and reports whether it changed.
 func (c *Config) ApplyFromDCS() bool {
 	c.reportProblems()
-	c.audit.logChanges(c.log, c.store.Snapshot, c.store.Config, c.rawDynamic)
+	c.audit.logChanges(c.Log, c.store.Snapshot, c.store.Config, c.rawDynamic)
 	stored := c.store.Config
 	if !stored.Present || stored.Err != nil {
 		return false // As in Patroni, the current configuration stays in effect.
@@ -220,10 +213,10 @@ func (c *Config) ApplyFromDCS() bool {
 	}
 	c.dynamicApplied = true
 	for _, w := range now.Warnings {
-		c.log.Warn("questionable setting in dynamic configuration", "detail", w)
+		c.Log.Warn("questionable setting in dynamic configuration", "detail", w)
 	}
 	if c.Pause && !now.Pause {
-		c.ResumedAt = c.host.Now()
+		c.ResumedAt = c.Host.Now()
 	}
 	c.applyDynamic(now)
 	return true
@@ -241,12 +234,12 @@ func (c *Config) reportProblems() {
 		text = "invalid dynamic configuration: " + describeInvalidConfig(stored.Dynamic.Unusable)
 		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
-	c.problems.Set(problemcode.DynamicConfigInvalid, text, remedy)
+	c.Problems.Set(problemcode.DynamicConfigInvalid, text, remedy)
 	text = ""
 	if c.BootstrapError != "" && !c.store.Initialize.Present && !c.options.NoBootstrap {
 		text = "this member cannot bootstrap the cluster because bootstrap.dcs is invalid: " + c.BootstrapError
 	}
-	c.problems.Set(problemcode.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
+	c.Problems.Set(problemcode.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
 func describeInvalidConfig(faults []dynconfig.InvalidValue) string {
@@ -266,38 +259,38 @@ func (c *Config) StartTimeout() time.Duration {
 
 // Reload rereads the local settings and calls onApplied once they are in effect.
 func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error) {
-	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
+	if !c.Host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is in progress: %w", ctx.Err())
 	}
 	c.reloading = true
 	defer func() { c.reloading = false }()
-	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (ReloadResult, error) {
+	r, err := sched.CallUserCode(ctx, c.Host, sched.UserCodeGrace, func() (ReloadResult, error) {
 		c.onReloadMu.Lock() // An abandoned call may still be running.
 		defer c.onReloadMu.Unlock()
 		return c.options.OnReload(ctx)
 	})
 	if err != nil {
 		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
-		c.problems.Set(problemcode.LocalConfigInvalid,
+		c.Problems.Set(problemcode.LocalConfigInvalid,
 			"the local configuration is invalid, so the previous one stays in effect: "+reason,
 			"check the file with `pgregent validate`, correct it and reload")
-		c.inbox.WakeLoop()
+		c.Inbox.WakeLoop()
 		return nil, errors.New(reason)
 	}
-	c.problems.Clear(problemcode.LocalConfigInvalid)
+	c.Problems.Clear(problemcode.LocalConfigInvalid)
 	apply := func() { // This runs even if ctx is done in the meantime.
 		c.options.Tags, c.options.Local = component.DeepCopy(r.Tags), component.DeepCopy(r.Local)
 		c.applyDynamic(c.Dynamic)
-		c.problems.Set(problemcode.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
+		c.Problems.Set(problemcode.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
 		c.options.Warnings = slices.Clone(r.Warnings)
 		c.options.CertificateExpiry = maps.Clone(r.CertificateExpiry)
-		c.log.Info("reloaded local configuration")
+		c.Log.Info("reloaded local configuration")
 		onApplied()
 	}
-	if !c.inbox.Opened() {
+	if !c.Inbox.Opened() {
 		// The agent is waiting for the DCS. Waiting for the loop would block the reload that corrects the DCS's address.
-		c.inbox.Post(apply)
-	} else if err := c.inbox.RunInLoop(ctx, func() error { apply(); return nil }); err != nil {
+		c.Inbox.Post(apply)
+	} else if err := c.Inbox.RunInLoop(ctx, func() error { apply(); return nil }); err != nil {
 		return nil, err
 	}
 	if r.Waiting != "" {
@@ -328,12 +321,12 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 	}
 	value = bytes.Clone(value)
 	c.dynamicFileContent, c.savingDynamicFile = value, true // A failed write is retried at the next change.
-	c.host.Go(func() {
+	c.Host.Go(func() {
 		err := c.disk.Save(ctx, DynamicConfigFileName, value)
 		c.savingDynamicFile = false
-		c.inbox.Post(func() {
+		c.Inbox.Post(func() {
 			if err != nil {
-				c.log.Warn("failed to save copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
+				c.Log.Warn("failed to save copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 			}
 		})
 	})
@@ -343,10 +336,10 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 // context is already canceled, so a write that is stalled on the disk does not replace the file later, unless it is
 // stalled in the rename itself.
 func (c *Config) AwaitDynamicFileSave() {
-	if !c.host.Await(context.Background(), component.ExitSaveTimeout, func() bool {
+	if !c.Host.Await(context.Background(), component.ExitSaveTimeout, func() bool {
 		return !c.savingDynamicFile
 	}) {
-		c.log.Warn("timed out saving copy of the dynamic configuration", "file", DynamicConfigFileName)
+		c.Log.Warn("timed out saving copy of the dynamic configuration", "file", DynamicConfigFileName)
 	}
 }
 

@@ -30,7 +30,7 @@ func (c *Config) withoutForbiddenSettings(d dynconfig.Dynamic) dynconfig.Dynamic
 		text = "ignoring settings in the DCS that can run commands (pgregent.forbid_dcs_commands): " +
 			strings.Join(removed, ", ")
 	}
-	c.problems.Set(problemcode.ForbiddenSettings, text,
+	c.Problems.Set(problemcode.ForbiddenSettings, text,
 		"remove them with `pgregent edit-config`; set pg_hba, pg_ident and parameters with `pgregent edit-config --protected`, "+
 			"and the others in the local file")
 	return d
@@ -43,5 +43,5 @@ func (c *Config) ReportWarnings() {
 		cause, remedy, _ := strings.Cut(warning, "; ")
 		found = append(found, problem.Problem{Code: problemcode.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
 	}
-	c.problems.ReplaceForSource(component.SourceWarnings, found)
+	c.Problems.ReplaceForSource(component.SourceWarnings, found)
 }

@@ -36,13 +36,13 @@ func (m *Member) StartJob(ctx context.Context, kind planned.UpgradeJobKind, chec
 	case planned.JobCheckpoint:
 		timeout = policy.PreparationTimeout
 	}
-	ctx, cancel := m.host.WithTimeout(ctx, timeout)
+	ctx, cancel := m.Host.WithTimeout(ctx, timeout)
 	j := &job{UpgradeJob: planned.UpgradeJob{Kind: kind, ID: u.ID, Running: true}, cancel: cancel}
 	if last := m.job; last != nil && last.Kind == kind && last.ID == u.ID && last.Failed != "" {
 		j.Failures = last.Failures
 	}
 	m.job = j
-	m.host.Go(func() {
+	m.Host.Go(func() {
 		defer cancel()
 		defer m.lock()()
 		var check feature.UpgradeCheck
@@ -59,7 +59,7 @@ func (m *Member) StartJob(ctx context.Context, kind planned.UpgradeJobKind, chec
 		case planned.JobCleanup:
 			err = m.postgres.RemoveOldVersion(ctx)
 		}
-		m.inbox.Post(func() { m.endJob(j, check, err) })
+		m.Inbox.Post(func() { m.endJob(j, check, err) })
 	})
 }
 
@@ -71,12 +71,12 @@ func (m *Member) CancelJob() {
 }
 
 func (m *Member) endJob(j *job, check feature.UpgradeCheck, err error) {
-	j.Running, j.endedAt, j.Warnings = false, m.host.Now(), truncateMessages(check.Warnings)
+	j.Running, j.endedAt, j.Warnings = false, m.Host.Now(), truncateMessages(check.Warnings)
 	if err != nil {
 		j.Failed = truncateMessage(err.Error())
 		j.Failures++
 		check.Blockers = append(check.Blockers, j.Failed)
-		m.log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
+		m.Log.Warn("step of the major upgrade failed", "job", string(j.Kind), "error", err)
 	}
 	if j.Kind == planned.JobPreflight && j.ID == m.preflight.ID {
 		m.preflight = cluster.MemberUpgrade{ID: j.ID, State: cluster.MemberReady, Blockers: truncateMessages(check.Blockers),
@@ -85,7 +85,7 @@ func (m *Member) endJob(j *job, check feature.UpgradeCheck, err error) {
 			m.preflight.State = cluster.MemberBlocked
 		}
 		for _, blocker := range check.Blockers {
-			m.log.Warn("preflight check blocks the major upgrade", "cause", blocker)
+			m.Log.Warn("preflight check blocks the major upgrade", "cause", blocker)
 		}
 	}
 	m.server.RequestObservation()
@@ -119,18 +119,18 @@ func TargetVersion(u cluster.Upgrade) feature.UpgradeTarget {
 // runPreflight checks this member and, unless u is a dry run, prepares it. The standby that stays on the old version
 // needs neither.
 func (m *Member) runPreflight(ctx context.Context, u cluster.Upgrade) (check feature.UpgradeCheck, err error) {
-	if u.Keep == m.self.Name {
+	if u.Keep == m.Self.Name {
 		return check, nil
 	}
-	if u.Leader != m.self.Name {
+	if u.Leader != m.Self.Name {
 		if err := m.checkCatalogStreamAccess(ctx, u); err != nil {
 			return check, err
 		}
 	}
 	check, err = m.postgres.CheckUpgrade(ctx, TargetVersion(u))
-	if err == nil && u.DryRun && u.Leader == m.self.Name {
+	if err == nil && u.DryRun && u.Leader == m.Self.Name {
 		// A real upgrade waits for the standbys in JobCheckpoint, which a dry run does not reach.
-		err = sched.RunWithTimeout(ctx, m.host, policy.PreparationTimeout, func(ctx context.Context) error {
+		err = sched.RunWithTimeout(ctx, m.Host, policy.PreparationTimeout, func(ctx context.Context) error {
 			return m.awaitStandbysCaughtUp(ctx, u)
 		})
 	}
@@ -158,7 +158,7 @@ func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade
 	if err != nil {
 		return err
 	}
-	return sched.RunWithTimeout(ctx, m.host, streamAccessTimeout, func(ctx context.Context) error {
+	return sched.RunWithTimeout(ctx, m.Host, streamAccessTimeout, func(ctx context.Context) error {
 		text, code, err := m.client.Post(ctx, url, body)
 		switch {
 		case err != nil:
@@ -174,7 +174,7 @@ func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade
 // checkpointBeforeCutover runs a restartpoint on a standby. On the primary it waits for the replay of the standbys,
 // which can be relinked only at the shutdown checkpoint, and repeats a checkpoint until it is short.
 func (m *Member) checkpointBeforeCutover(ctx context.Context, u cluster.Upgrade, limit time.Duration) error {
-	if u.Leader != m.self.Name {
+	if u.Leader != m.Self.Name {
 		return m.postgres.Checkpoint(ctx)
 	}
 	if err := m.awaitStandbysCaughtUp(ctx, u); err != nil {

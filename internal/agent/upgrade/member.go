@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -18,10 +17,7 @@ import (
 
 // Member is this member's part in a major upgrade. It does nothing while there is none.
 type Member struct {
-	self     component.Identity
-	host     sched.Host
-	log      *slog.Logger
-	inbox    *component.Inbox
+	component.Env
 	store    *dcsstate.Store
 	postgres *pgserver.Controller
 	server   *pgserver.Server
@@ -42,10 +38,7 @@ type Member struct {
 func New(env component.Env, store *dcsstate.Store, pg *pgserver.Controller, server *pgserver.Server,
 	lineage *lineage.Tracker, client peers.Client) *Member {
 	return &Member{
-		self:     env.Self,
-		host:     env.Host,
-		log:      env.Log,
-		inbox:    env.Inbox,
+		Env:      env,
 		store:    store,
 		postgres: pg,
 		server:   server,
@@ -58,9 +51,9 @@ func New(env component.Env, store *dcsstate.Store, pg *pgserver.Controller, serv
 func (m *Member) Observe() {
 	u := m.store.Upgrade
 	if u.ID != m.seenID || u.State != m.seenState {
-		m.seenID, m.seenState, m.stateSeenAt = u.ID, u.State, m.host.Now()
+		m.seenID, m.seenState, m.stateSeenAt = u.ID, u.State, m.Host.Now()
 		if u.Active() || u.ID == m.preflight.ID && u.Present {
-			m.log.Info("major upgrade changed state", "state", string(u.State), "to", u.To, "errors", u.Errors)
+			m.Log.Info("major upgrade changed state", "state", string(u.State), "to", u.To, "errors", u.Errors)
 		}
 	}
 	backOnThisVersion := m.lineage.SystemID == m.store.Initialize.SystemID &&
@@ -115,7 +108,7 @@ func (m *Member) Progress() cluster.MemberUpgrade {
 		return m.preflight
 	case local.Phase == feature.UpgradeCommitted:
 		return cluster.MemberUpgrade{ID: local.ID, State: cluster.MemberUpgraded}
-	case old && u.KeepsOnOldVersion(m.self.Name):
+	case old && u.KeepsOnOldVersion(m.Self.Name):
 		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberKept, Complete: complete}
 	case old:
 		return cluster.MemberUpgrade{ID: u.ID, State: cluster.MemberOld, Complete: complete}
@@ -138,7 +131,7 @@ func (m *Member) ReserveForTask() (run func(f func() error) error) {
 
 // lock waits for the previous job or task, which has been canceled, and returns the function that releases the lock.
 func (m *Member) lock() (unlock func()) {
-	m.host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
+	m.Host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
 	m.inUse = true
 	return func() { m.inUse = false }
 }
