@@ -162,11 +162,11 @@ func TestAdminNeedsNoRESTAPI(t *testing.T) {
 			c.Peers = rest.ClientOptions{}
 		}})
 		ctx, client := t.Context(), c.Node("pg1").Admin()
-		require.NoError(t, client.Restart(ctx, "pg1", admin.RestartOptions{}))
-		require.NoError(t, client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"ttl": 30}}))
 		forecast, err := client.WhatIf(ctx)
 		require.NoError(t, err)
-		require.Equal(t, "pg1", forecast.Leader)
+		require.Equal(t, "pg1", forecast.Leader, forecast.Why)
+		require.NoError(t, client.Restart(ctx, "pg1", admin.RestartOptions{}))
+		require.NoError(t, client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"ttl": 30}}))
 		require.NoError(t, client.Pause(ctx, admin.PauseOptions{Wait: true}))
 		require.True(t, c.Node("pg1").Status().Paused)
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -27,7 +26,7 @@ func TestDumpWithoutDCS(t *testing.T) {
 		if r.URL.Path != api.DumpPath {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_, _ = io.WriteString(w, sqldump.End)
+		_, _ = io.WriteString(w, api.DumpEnd)
 	}))
 	defer member.Close()
 	c, err := New(Config{Members: []string{member.URL}})

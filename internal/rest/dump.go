@@ -9,7 +9,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -35,7 +34,7 @@ func (c *Client) OpenDump(ctx context.Context, apiURL string, r api.DumpRequest)
 	return &dumpBody{ReadCloser: stream}, nil
 }
 
-// dumpBody fails unless the response ends with sqldump.End. HTTP's framing is not enough, because a proxy may end a response
+// dumpBody fails unless the response ends with api.DumpEnd. HTTP's framing is not enough, because a proxy may end a response
 // properly after it has lost the member.
 type dumpBody struct {
 	io.ReadCloser
@@ -44,9 +43,9 @@ type dumpBody struct {
 
 func (d *dumpBody) Read(p []byte) (int, error) {
 	n, err := d.ReadCloser.Read(p)
-	d.tail = append(d.tail, p[max(0, n-len(sqldump.End)):n]...)
-	d.tail = d.tail[max(0, len(d.tail)-len(sqldump.End)):]
-	if errors.Is(err, io.EOF) && !bytes.Equal(d.tail, []byte(sqldump.End)) {
+	d.tail = append(d.tail, p[max(0, n-len(api.DumpEnd)):n]...)
+	d.tail = d.tail[max(0, len(d.tail)-len(api.DumpEnd)):]
+	if errors.Is(err, io.EOF) && !bytes.Equal(d.tail, []byte(api.DumpEnd)) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil && !errors.Is(err, io.EOF) {

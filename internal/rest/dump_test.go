@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -23,7 +22,7 @@ func (scriptedDumps) Dump(_ context.Context, r api.DumpRequest, w io.Writer) err
 	_, err := io.WriteString(w, testCatalogs)
 	switch r.ID {
 	case "complete":
-		_, err = io.WriteString(w, sqldump.End)
+		_, err = io.WriteString(w, api.DumpEnd)
 	case "fails later":
 		err = errors.New("pg_dump has failed")
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
-	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -159,7 +158,7 @@ func (fakeCopies) List(context.Context, string) (api.Copies, error) {
 }
 
 func (fakeCopies) Dump(_ context.Context, _ api.DumpRequest, w io.Writer) error {
-	_, err := io.WriteString(w, sqldump.End)
+	_, err := io.WriteString(w, api.DumpEnd)
 	return err
 }
 

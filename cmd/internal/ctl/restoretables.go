@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
@@ -133,7 +134,7 @@ func (s *session) loadTables(ctx context.Context, o restoreFlags) error {
 		return err
 	}
 	defer func() { _ = script.Close() }()
-	if err := checkDumpIsComplete(script); err != nil {
+	if err := inspect.CheckDumpIsComplete(script); err != nil {
 		return err
 	}
 	result, err := sqldump.Load(ctx, script, sqldump.Options{Database: o.database, Suffix: o.suffix, OnWarning: a.printPlanWarning,
@@ -154,19 +155,6 @@ func (s *session) loadTables(ctx context.Context, o restoreFlags) error {
 		a.printLine("%s: %d rows, as in the copy", table, result.Rows[table])
 	}
 	a.printAndRecordOutcome("Loaded %s into database %s on %s.", o.load, result.Database, leader.Name)
-	return nil
-}
-
-// checkDumpIsComplete refuses a truncated file.
-func checkDumpIsComplete(script *os.File) error {
-	info, err := script.Stat()
-	if err != nil {
-		return err
-	}
-	tail := make([]byte, len(sqldump.End))
-	if _, err := script.ReadAt(tail, info.Size()-int64(len(tail))); err != nil || string(tail) != sqldump.End {
-		return fmt.Errorf("%s is not a complete file of pgregent restore --table: it does not end with %q", script.Name(), sqldump.End)
-	}
 	return nil
 }
 

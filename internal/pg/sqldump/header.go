@@ -123,6 +123,3 @@ func ReadHeader(r *bufio.Reader) (h Header, err error) {
 		}
 	}
 }
-
-// End is how a complete dump ends.
-const End = "\n-- End of the dump by pgregent.\n"

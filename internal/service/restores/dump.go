@@ -5,13 +5,12 @@ import (
 	"context"
 	"io"
 
-	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 const defaultDatabase = "postgres"
 
-// Dump writes a script with tables or a database of a copy. The script ends with sqldump.End only if there was no
+// Dump writes a script with tables or a database of a copy. The script ends with api.DumpEnd only if there was no
 // error.
 func (s *Service) Dump(ctx context.Context, r api.DumpRequest, w io.Writer) error {
 	if len(r.Tables) == 0 && r.Database == "" {
@@ -24,6 +23,6 @@ func (s *Service) Dump(ctx context.Context, r api.DumpRequest, w io.Writer) erro
 		s.Log.Warn("failed to dump tables of a restored copy", "id", r.ID, "error", err)
 		return err
 	}
-	_, err := io.WriteString(w, sqldump.End)
+	_, err := io.WriteString(w, api.DumpEnd)
 	return err
 }

@@ -127,3 +127,6 @@ type DumpRequest struct {
 	// Tables are names as in SQL, with or without a schema. Without any, Database is required, and is dumped as a whole.
 	Tables []string `json:"tables,omitempty"`
 }
+
+// DumpEnd is how a complete dump ends.
+const DumpEnd = "\n-- End of the dump by pgregent.\n"
