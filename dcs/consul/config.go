@@ -101,21 +101,11 @@ func (c Config) normalize() (Config, error) {
 	default:
 		given = []string{"127.0.0.1"}
 	}
-	c.Addresses = nil
-	for _, text := range given {
-		address, user, err := settings.NormalizeURL(text, c.Scheme, cmp.Or(c.Port, defaultPort))
-		if err == nil && user != nil {
-			err = fmt.Errorf("the address %s includes a user name, which Consul does not support; set token instead", address)
-		}
-		if err != nil {
-			return c, err
-		}
-		if !slices.Contains(c.Addresses, address) {
-			c.Addresses = append(c.Addresses, address)
-		}
-	}
+	var err error
+	c.Addresses, err = settings.NormalizeURLs(given, c.Scheme, cmp.Or(c.Port, defaultPort),
+		", which Consul does not support; set token instead")
 	c.URL, c.Host, c.Port, c.Scheme = "", "", 0, ""
-	return c, nil
+	return c, err
 }
 
 // tlsConfig returns the configuration for a new TLS connection.

@@ -1,12 +1,14 @@
 package consul
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,12 +68,7 @@ func classifyError(err error, sent bool, status int) (hedged.Verdict, error) {
 func classifyStatus(err error, status int) (hedged.Verdict, error) {
 	text := err.Error()
 	contains := func(parts ...string) bool {
-		for _, part := range parts {
-			if strings.Contains(text, part) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
 	// For a session renewal, the client library reports only the status code, so a bare 403 counts as an ACL error too.
@@ -130,9 +127,6 @@ func explainDialError(err error) (why error, setting bool) {
 // classifyTxnErrors returns the reason why a transaction was rolled back. Its first conds operations are conditions.
 // Consul also lists operations that failed only because another did, so a failed condition takes precedence.
 func classifyTxnErrors(list api.TxnErrors, conds int) error {
-	if len(list) == 0 {
-		return retryableErrorf("the transaction was rolled back without an error message")
-	}
 	var conflict, session, delay, other error
 	for _, e := range list {
 		if e == nil {
@@ -152,12 +146,7 @@ func classifyTxnErrors(list api.TxnErrors, conds int) error {
 			other = fmt.Errorf("%w: %w", errRejected, serverErr)
 		}
 	}
-	for _, err := range []error{conflict, session, other, delay} {
-		if err != nil {
-			return err
-		}
-	}
-	return retryableErrorf("the transaction was rolled back without an error message")
+	return cmp.Or(conflict, session, other, delay, retryableErrorf("the transaction was rolled back without an error message"))
 }
 
 // isConditionFailure recognizes Consul's messages for check-index and check-not-exists (agent/consul/state/txn.go,

@@ -3,6 +3,7 @@ package consul
 import (
 	"context"
 	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,17 +46,9 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	if s.ctx.Err() != nil {
 		return nil, dcs.ErrClosed
 	}
-	if len(keys) > maxQueriesPerWatch {
-		keys = nil
-	}
-	for _, k := range keys {
-		if k == "" || path.Clean("/"+k) != "/"+k {
-			// The HTTP server would normalize this key to another path, so it cannot be watched on its own.
-			keys = nil
-			break
-		}
-	}
-	if len(keys) == 0 {
+	// The HTTP server would normalize such a key to another path, so it cannot be watched on its own.
+	isUnclean := func(key string) bool { return key == "" || path.Clean("/"+key) != "/"+key }
+	if len(keys) == 0 || len(keys) > maxQueriesPerWatch || slices.ContainsFunc(keys, isUnclean) {
 		keys = []string{""}
 	}
 	ch := make(chan struct{}, 1)
@@ -86,10 +79,7 @@ func (t *blockingQuery) poll(ctx context.Context, e *endpoint) (established bool
 			hedged.Sleep(ctx, pollBackoff)
 			continue
 		}
-		select {
-		case t.ch <- struct{}{}:
-		default: // a notification is already pending
-		}
+		hedged.Notify(t.ch)
 	}
 }
 

@@ -29,12 +29,10 @@ func classifyError(err error, sent bool) (hedged.Verdict, error) {
 	case errors.Is(err, dcs.ErrClosed):
 		return hedged.Failed, err
 	}
-	var foreign *wrongClusterError
-	if errors.As(err, &foreign) && !sent {
+	if _, isForeign := errors.AsType[*wrongClusterError](err); isForeign && !sent {
 		return hedged.Misconfigured, err
 	}
-	var serverErr rpctypes.EtcdError
-	if errors.As(rpctypes.Error(err), &serverErr) {
+	if serverErr, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok {
 		return classifyEtcdError(serverErr, sent)
 	}
 	if !sent {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -121,10 +122,7 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 			continue
 		}
 		w.recordRevision(resp)
-		select {
-		case w.ch <- struct{}{}:
-		default: // a notification is already pending
-		}
+		hedged.Notify(w.ch)
 	}
 }
 
@@ -180,11 +178,7 @@ func (s *Store) restartLaggingWatches(read *clientv3.GetResponse) {
 func (w *watch) newestWatchedRevision(kvs []*mvccpb.KeyValue) int64 {
 	var newest int64
 	for _, kv := range kvs {
-		watched := len(w.keys) == 0
-		for _, k := range w.keys {
-			watched = watched || k == string(kv.Key)
-		}
-		if watched {
+		if len(w.keys) == 0 || slices.Contains(w.keys, string(kv.Key)) {
 			newest = max(newest, kv.ModRevision)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
@@ -26,7 +27,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, s.config.Timeout)
 	defer cancel()
 	defer acquireWriteSlot(ctx, s.txnSlot)()
 	for c := s.cachedViewFor(txn); ; c = nil {
@@ -115,31 +116,19 @@ func (s *Store) withFullKeys(txn dcs.Txn) (dcs.Txn, error) {
 	var all dcs.Txn
 	for _, c := range txn.If {
 		c.Key = s.keyPrefix + c.Key
+		if !utf8.ValidString(c.Key) {
+			return all, fmt.Errorf("%w: the key %q is not UTF-8", dcs.ErrMalformed, c.Key)
+		}
 		all.If = append(all.If, c)
 	}
 	for _, o := range txn.Then {
 		o.Key = s.keyPrefix + o.Key
-		all.Then = append(all.Then, o)
-	}
-	for _, c := range all.If {
-		if !validKey(c.Key) {
-			return all, fmt.Errorf("%w: the key %q is not UTF-8", dcs.ErrMalformed, c.Key)
-		}
-	}
-	for _, o := range all.Then {
-		if !validKey(o.Key) {
+		if !utf8.ValidString(o.Key) {
 			return all, fmt.Errorf("%w: the key %q is not UTF-8", dcs.ErrMalformed, o.Key)
 		}
+		all.Then = append(all.Then, o)
 	}
 	return all, nil
-}
-
-// withTimeout applies Config.Timeout to a context without a deadline.
-func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, s.config.Timeout)
 }
 
 // commitResult converts full keys back to the caller's keys.

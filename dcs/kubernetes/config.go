@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -86,9 +87,7 @@ func (c Config) normalize() (Config, error) {
 	if len(parts) < 3 || !objectNamePattern.MatchString(parts[1]) || !objectNamePattern.MatchString(parts[2]) {
 		return c, fmt.Errorf("the prefix is %q: must be /namespace/scope, both valid Kubernetes object names (lowercase letters, digits, '-' and '.')", c.Prefix)
 	}
-	if c.ScopeLabel == "" {
-		c.ScopeLabel = "cluster-name"
-	}
+	c.ScopeLabel = cmp.Or(c.ScopeLabel, "cluster-name")
 	if len(c.Addresses) == 0 {
 		host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
 		if host == "" || port == "" {
@@ -99,25 +98,11 @@ func (c Config) normalize() (Config, error) {
 		if c.TokenFile == "" && c.Token == "" {
 			c.TokenFile = podTokenPath
 		}
-		if c.CACert == "" {
-			c.CACert = podCACertPath
-		}
+		c.CACert = cmp.Or(c.CACert, podCACertPath)
 	}
-	given := c.Addresses
-	c.Addresses = nil
-	for _, text := range given {
-		address, user, err := settings.NormalizeURL(text, "https", defaultPort)
-		if err == nil && user != nil {
-			err = fmt.Errorf("the address %s includes a user name; use a token or a certificate instead", address)
-		}
-		if err != nil {
-			return c, err
-		}
-		if !slices.Contains(c.Addresses, address) {
-			c.Addresses = append(c.Addresses, address)
-		}
-	}
-	return c, nil
+	var err error
+	c.Addresses, err = settings.NormalizeURLs(c.Addresses, "https", defaultPort, "; use a token or a certificate instead")
+	return c, err
 }
 
 // namespace returns the Kubernetes namespace.

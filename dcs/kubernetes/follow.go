@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
 // informer caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
@@ -45,7 +46,7 @@ func (s *Store) addWatch(ctx context.Context, t *keyWatch) {
 	f.mu.Lock()
 	f.watches[t] = struct{}{}
 	f.mu.Unlock()
-	notify(f.watchAdded)
+	hedged.Notify(f.watchAdded)
 	context.AfterFunc(ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -58,14 +59,6 @@ func (s *Store) addWatch(ctx context.Context, t *keyWatch) {
 			s.informer = nil
 		}
 	})
-}
-
-// notify signals a channel of capacity one without blocking.
-func notify(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default: // already signaled
-	}
 }
 
 // Cached implements dcs.Store. It returns the keys as known from the watch streams and this Store's own calls, and
@@ -224,6 +217,6 @@ func (t *keyWatch) notifyIfChanged(c *clusterView) {
 	}
 	if t.notifiedVersions == nil || !maps.Equal(versions, t.notifiedVersions) {
 		t.notifiedVersions = versions
-		notify(t.ch)
+		hedged.Notify(t.ch)
 	}
 }

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
-	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // The name suffixes of a cluster's objects. The leader object holds the leader key and the transaction log; as a
@@ -162,9 +160,3 @@ func withAnnotationChanges(annotations map[string]string, change map[string]*str
 	}
 	return all
 }
-
-// validKey reports whether key can be sent to the API.
-func validKey(key string) bool { return utf8.ValidString(key) }
-
-// sortedKeys returns the keys of m in order.
-func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -18,7 +20,7 @@ const maxAnnotationBytes = 256 << 10
 // can be written. A quota, an RBAC role or the size limit may prevent that, and a committed change that cannot be written
 // would make the cluster's keys unreadable.
 func (s *Store) ensureObjectsWritable(ctx context.Context, c *clusterView, next txnLog) (*clusterView, error) {
-	for _, name := range sortedKeys(next.Ahead) {
+	for _, name := range slices.Sorted(maps.Keys(next.Ahead)) {
 		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
 		for annotation, text := range withAnnotationChanges(was.Metadata.Annotations, next.Ahead[name]) {
 			if annotation != txnLogAnnotation {
@@ -43,11 +45,7 @@ func (s *Store) ensureObjectsWritable(ctx context.Context, c *clusterView, next 
 // missingLabels returns the cluster labels that an object is missing. Objects are found by these labels.
 func (s *Store) missingLabels(o object) map[string]string {
 	all := s.config.labels()
-	for name, value := range all {
-		if o.Metadata.Labels[name] == value {
-			delete(all, name)
-		}
-	}
+	maps.DeleteFunc(all, func(name, value string) bool { return o.Metadata.Labels[name] == value })
 	return all
 }
 
@@ -89,7 +87,7 @@ func (s *Store) relabelMissingObjects(ctx context.Context, c *clusterView) error
 	if last == nil {
 		return nil
 	}
-	for _, name := range sortedKeys(last.objects) {
+	for _, name := range slices.Sorted(maps.Keys(last.objects)) {
 		if _, exists := c.objects[name]; !exists && last.objects[name].resourceVersion() <= parseResourceVersion(c.objectsVersion) {
 			if err := s.restoreLabels(ctx, name); err != nil {
 				return err

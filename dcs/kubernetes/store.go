@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -116,7 +117,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 
 // snapshot copies the keys of a view, without the prefix.
 func (s *Store) snapshot(c *clusterView) (snap dcs.Snapshot) {
-	for _, key := range sortedKeys(c.items) {
+	for _, key := range slices.Sorted(maps.Keys(c.items)) {
 		it := c.items[key]
 		if rest, ok := strings.CutPrefix(key, s.keyPrefix); ok {
 			it.Key, it.Value = rest, slices.Clone(it.Value)
@@ -304,9 +305,7 @@ func mergePatch(change map[string]*string, was object, subsets any) any {
 func (s *Store) applyPendingWrites(ctx context.Context, c *clusterView) (*clusterView, error) {
 	for _, name := range c.objectsWithPendingChanges() {
 		change := map[string]*string{txnLogAnnotation: new(strconv.FormatUint(c.txnLog.At, 10))}
-		for annotation, text := range c.txnLog.Ahead[name] {
-			change[annotation] = text
-		}
+		maps.Copy(change, c.txnLog.Ahead[name])
 		o, err := s.writeObject(ctx, name, c.objects[name], change, nil)
 		if err != nil {
 			return nil, fmt.Errorf("apply committed changes to %s: %w", s.objectName(name), err)

@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -34,7 +35,7 @@ func (c *clusterView) annotations(name string) map[string]string {
 
 // objectsWithPendingChanges returns the objects to which committed changes have not been written yet.
 func (c *clusterView) objectsWithPendingChanges() (names []string) {
-	for _, name := range sortedKeys(c.txnLog.Ahead) {
+	for _, name := range slices.Sorted(maps.Keys(c.txnLog.Ahead)) {
 		if lastAppliedTxn(c.objects[name]) < c.txnLog.At {
 			names = append(names, name)
 		}
@@ -52,7 +53,7 @@ func (c *clusterView) hasSession(session string) bool {
 func (c *clusterView) keysOfSession(session string) (keys []string) {
 	all := *c
 	all.buildItemsFromObjects(func(map[string]string) bool { return true })
-	for _, key := range sortedKeys(all.items) {
+	for _, key := range slices.Sorted(maps.Keys(all.items)) {
 		if all.items[key].Session == session {
 			keys = append(keys, key)
 		}

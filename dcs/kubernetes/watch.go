@@ -89,8 +89,7 @@ func (s *Store) applyEvent(c *clusterView, ev watchEvent) (*clusterView, error) 
 
 func (s *Store) viewWithEventObject(c *clusterView, ev watchEvent) (*clusterView, error) {
 	if ev.Type == "BOOKMARK" { // no change up to this version
-		same := *c
-		return &same, nil
+		return new(*c), nil
 	}
 	objects, pods := maps.Clone(c.objects), maps.Clone(c.pods)
 	name := ev.Object.Metadata.Name
@@ -99,8 +98,7 @@ func (s *Store) viewWithEventObject(c *clusterView, ev watchEvent) (*clusterView
 		all = objects
 		i := slices.IndexFunc(objectSuffixes(), func(part string) bool { return s.objectName(part) == name })
 		if i < 0 {
-			same := *c
-			return &same, nil
+			return new(*c), nil
 		}
 		name = objectSuffixes()[i]
 	}

@@ -40,10 +40,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 		snap = snapshotOf(s.server.entries, s.prefix)
 		return nil
 	})
-	if err != nil {
-		return dcs.Snapshot{}, err
-	}
-	return snap, nil
+	return snap, err
 }
 
 // Commit implements dcs.Store.
@@ -56,10 +53,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		r, err = s.server.commit(s.prefix, txn)
 		return err
 	})
-	if err != nil {
-		return dcs.Result{}, err
-	}
-	return r, nil
+	return r, err
 }
 
 // Watch implements dcs.Store.
@@ -69,24 +63,18 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		c = s.server.addWatch(ctx, s.prefix, keys)
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
+	return c, err
 }
 
 // OpenSession implements dcs.Store.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	var opened *memorySession
+	var opened dcs.Session
 	err := s.call(ctx, func() error {
 		ses := s.server.openSession(ttl)
 		opened = &memorySession{store: s, id: ses.id, ttl: ses.ttl}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return opened, nil
+	return opened, err
 }
 
 // Limits implements dcs.Store.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/go-zookeeper/zk"
 
@@ -45,7 +47,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.checkOpen(ctx); err != nil {
 		return dcs.Result{}, err
 	}
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, s.config.Timeout)
 	defer cancel()
 	w, err := s.prepareCommit(txn)
 	if err != nil {
@@ -124,10 +126,7 @@ func (s *Store) checkConditions(ctx context.Context, list []dcs.Cond) error {
 
 // finalError returns the error of the call. It is unknown if an earlier attempt may have been applied.
 func (w *pendingCommit) finalError(err error) error {
-	if err == nil || w.unknownCause == nil {
-		return err
-	}
-	if errors.Is(err, dcs.ErrUnknown) {
+	if err == nil || w.unknownCause == nil || errors.Is(err, dcs.ErrUnknown) {
 		return err
 	}
 	// Do not wrap err: errors.Is must not treat it as a definite rejection.
@@ -271,10 +270,7 @@ func (w *pendingCommit) readNodes(ctx context.Context, l *zkClient) (prefix *zno
 	if prefix, err = getNode(ctx, l, w.store.prefix); err != nil {
 		return nil, nil, err
 	}
-	keys := make([]string, 0, len(w.paths))
-	for key := range w.paths {
-		keys = append(keys, key)
-	}
+	keys := slices.Collect(maps.Keys(w.paths))
 	list, err := mapConcurrently(ctx, keys, func(ctx context.Context, key string) (*znode, error) {
 		return getNode(ctx, l, w.paths[key])
 	})

@@ -264,9 +264,7 @@ func (l *zkClient) lastErrors() (all []error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, host := range slices.Sorted(maps.Keys(l.lastErrByHost)) {
-		if err := l.lastErrByHost[host]; err != nil {
-			all = append(all, err)
-		}
+		all = append(all, l.lastErrByHost[host])
 	}
 	return all
 }

@@ -2,6 +2,7 @@ package zookeeper
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ func (n *znode) version() dcs.Version {
 
 // Read implements dcs.Store.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, s.config.Timeout)
 	defer cancel()
 	var last error
 	for {
@@ -292,10 +293,8 @@ func mapConcurrently[T, R any](ctx context.Context, list []T, ask func(context.C
 			return nil, err
 		}
 	}
-	for _, err := range errs {
-		if err != nil {
-			return nil, err
-		}
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
 	}
 	return results, nil
 }

@@ -45,7 +45,7 @@ var errCloseUnconfirmed = errors.New("no server confirmed that the session was c
 // 20 ticks, or 40 s) is an error, because they would shorten it. An unknown outcome leaves at most a session without
 // keys.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, s.config.Timeout)
 	defer cancel()
 	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (n *session) Renew(ctx context.Context) error {
 func (n *session) SinceRenewal() (ago time.Duration, ok bool) { return 0, false }
 
 func (n *session) renew(ctx context.Context) error {
-	ctx, cancel := n.store.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, n.store.config.Timeout)
 	defer cancel()
 	var last error
 	for {
@@ -198,18 +198,16 @@ func (n *session) awaitConnection(ctx context.Context) error {
 // attempt, or nil if none was sent. An attempt that was sent may have been applied, so the result then wraps
 // dcs.ErrUnknown. A lost session is reported as such, because it makes the outcome irrelevant.
 func unknownOutcomeError(err, last error) error {
-	switch {
-	case errors.Is(err, dcs.ErrSessionLost) || last == nil:
+	if errors.Is(err, dcs.ErrSessionLost) || last == nil {
 		return err
-	default:
-		return fmt.Errorf("%w: %w", dcs.ErrUnknown, hedged.Failures{err, last})
 	}
+	return fmt.Errorf("%w: %w", dcs.ErrUnknown, hedged.Failures{err, last})
 }
 
 // Close implements dcs.Session. If the servers do not respond, the connection is dropped and the session expires after
 // its TTL.
 func (n *session) Close(ctx context.Context) error {
-	ctx, cancel := n.store.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, n.store.config.Timeout)
 	defer cancel()
 	select {
 	case n.closeLock <- struct{}{}:

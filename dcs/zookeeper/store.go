@@ -68,7 +68,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	s := &Store{config: config, prefix: escapePath(config.Prefix), sharedClientChanged: make(chan struct{}),
 		lastErrByHost: make(map[string]error), sessions: make(map[string]*session)}
-	ctx, cancel := s.withTimeout(ctx)
+	ctx, cancel := hedged.WithDefaultTimeout(ctx, s.config.Timeout)
 	defer cancel()
 	s.ctx, s.cancel = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.minTTL.Store(int64(minTTL))
@@ -136,14 +136,6 @@ func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) { retur
 
 // Problems implements dcs.Store. This backend reports none.
 func (s *Store) Problems() []problem.Problem { return nil }
-
-// withTimeout applies Config.Timeout to a context without a deadline.
-func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, callTimeout := ctx.Deadline(); callTimeout {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, s.config.Timeout)
-}
 
 // maintainConnection keeps the shared client connected until Close.
 func (s *Store) maintainConnection() {

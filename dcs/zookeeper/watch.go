@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -69,7 +70,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	h.mu.Lock()
 	h.watches[w] = struct{}{}
 	h.mu.Unlock()
-	h.wake()
+	hedged.Notify(h.wakeup)
 	context.AfterFunc(ctx, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -77,13 +78,6 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		close(w.ch) // safe: senders hold the lock and check h.watches
 	})
 	return w.ch, nil
-}
-
-func (h *watchHub) wake() {
-	select {
-	case h.wakeup <- struct{}{}:
-	default:
-	}
 }
 
 // switchClient makes the hub set all its watches again, through l.
@@ -94,7 +88,7 @@ func (h *watchHub) switchClient(l *zkClient) {
 		w.needsNotify = true
 	}
 	h.mu.Unlock()
-	h.wake()
+	hedged.Notify(h.wakeup)
 }
 
 // onEvent handles a fired watch and must not block. Events from an old connection are harmless: at worst a watch is set
@@ -124,7 +118,7 @@ func (h *watchHub) onEvent(e zk.Event) {
 	for w := range h.watches {
 		w.needsNotify = w.needsNotify || w.paths[e.Path] || w.paths == nil && below
 	}
-	h.wake()
+	hedged.Notify(h.wakeup)
 }
 
 // run sets watches and notifies callers until the Store is closed.
@@ -138,7 +132,7 @@ func (h *watchHub) run() {
 		if err := h.registerWatchesAndNotify(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
 			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: failed to set watches", "error", err)
 			hedged.Sleep(h.store.ctx, watchBackoff)
-			h.wake()
+			hedged.Notify(h.wakeup)
 		}
 	}
 }
@@ -172,10 +166,7 @@ func (h *watchHub) registerWatchesAndNotify() error {
 			w.needsNotify = true
 			continue
 		}
-		select {
-		case w.ch <- struct{}{}:
-		default: // a notification is already pending
-		}
+		hedged.Notify(w.ch)
 	}
 	return err
 }
@@ -200,10 +191,7 @@ func (h *watchHub) registerMissingWatches(l *zkClient, all bool, paths map[strin
 		if err != nil {
 			return err
 		}
-		level = nil
-		for _, paths := range children {
-			level = append(level, paths...)
-		}
+		level = slices.Concat(children...)
 	}
 	return nil
 }

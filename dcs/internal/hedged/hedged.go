@@ -108,11 +108,8 @@ func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(caller.StoreContext, func() { cancel(dcs.ErrClosed) })()
-	if _, limited := ctx.Deadline(); !limited {
-		var stop context.CancelFunc
-		ctx, stop = context.WithTimeout(ctx, caller.Timeout)
-		defer stop()
-	}
+	ctx, stop := WithDefaultTimeout(ctx, caller.Timeout)
+	defer stop()
 	c := &call[E, R]{Caller: caller, retryPolicy: m, try: try, ctx: ctx, replies: make(chan reply[E, R]),
 		done:            make(chan struct{}),
 		failedThisRound: make(map[E]bool), lastErrors: make(map[E]error), misconfigured: make(map[E]bool)}
@@ -147,3 +144,11 @@ func (f Failures) Error() string {
 
 // Unwrap supports errors.Is and errors.As.
 func (f Failures) Unwrap() []error { return f }
+
+// WithDefaultTimeout applies timeout to ctx unless it already has a deadline.
+func WithDefaultTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, timeout)
+}

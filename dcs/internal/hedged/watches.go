@@ -123,10 +123,15 @@ func (s *Watches[E, W]) RestartLagging(progress func(W) (seen int64, behind bool
 			l.seenRevision, l.behindSince = seen, time.Now()
 		case time.Since(l.behindSince) >= maxWatchLag:
 			l.behindSince = time.Time{}
-			select {
-			case l.exceeded <- struct{}{}:
-			default:
-			}
+			Notify(l.exceeded)
 		}
+	}
+}
+
+// Notify signals a channel of capacity one without blocking.
+func Notify(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default: // a notification is already pending
 	}
 }

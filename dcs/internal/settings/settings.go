@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -141,10 +142,7 @@ func NewTLSConfig(f TLSFiles) (*tls.Config, error) {
 
 // loadCertificate reads the client's certificate.
 func (f TLSFiles) loadCertificate() (*tls.Certificate, error) {
-	file := f.Key
-	if file == "" {
-		file = f.Cert
-	}
+	file := cmp.Or(f.Key, f.Cert)
 	wrap := func(err error) error {
 		return fmt.Errorf("%w: cert %s with key %s: %w", ErrTLSFiles, f.Cert, file, err)
 	}
@@ -166,4 +164,22 @@ func (f TLSFiles) loadCertificate() (*tls.Certificate, error) {
 		return nil, wrap(err)
 	}
 	return &pair, nil
+}
+
+// NormalizeURLs applies NormalizeURL to a list and drops duplicates. It rejects an address with a user name; advice
+// completes that error message, and begins with its punctuation.
+func NormalizeURLs(list []string, scheme string, port int, advice string) (addresses []string, _ error) {
+	for _, text := range list {
+		address, user, err := NormalizeURL(text, scheme, port)
+		if err != nil {
+			return nil, err
+		}
+		if user != nil {
+			return nil, fmt.Errorf("the address %s includes a user name%s", address, advice)
+		}
+		if !slices.Contains(addresses, address) {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses, nil
 }
