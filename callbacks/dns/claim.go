@@ -69,36 +69,30 @@ func (n *updater) ownershipClaimTXTRecord(claim string) dns.RR {
 		Txt: []string{claim}}
 }
 
-// addPrerequisites adds the update prerequisites: the claim still equals found and, if all is set, the name has the
-// desired records.
-func (n *updater) addPrerequisites(found string, all bool) func(*dns.Msg) {
-	return func(m *dns.Msg) {
-		if found == "" {
-			m.RRsetNotUsed([]dns.RR{n.ownershipClaimTXTRecord("")})
-			return
-		}
+// newUpdate returns an RFC 2136 update with the prerequisite that the claim still equals found.
+func (n *updater) newUpdate(found string) *dns.Msg {
+	m := new(dns.Msg).SetUpdate(n.zone)
+	if found == "" {
+		m.RRsetNotUsed([]dns.RR{n.ownershipClaimTXTRecord("")})
+	} else {
 		m.Used([]dns.RR{n.ownershipClaimTXTRecord(found)})
-		if all {
-			m.Used(n.copyDesiredRecords())
-		}
 	}
+	return m
 }
 
 // addRecordReplacements adds the updates that replace the claim and the name's records. A, AAAA and CNAME records are
 // all deleted: a leftover would either remain or silently block the new record (RFC 2136, 3.4.2.2).
-func (n *updater) addRecordReplacements(claim string) func(*dns.Msg) {
-	return func(m *dns.Msg) {
-		kinds := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}
-		if n.records[0].Header().Rrtype == dns.TypeSRV {
-			kinds = []uint16{dns.TypeSRV}
-		}
-		m.RemoveRRset([]dns.RR{n.ownershipClaimTXTRecord("")})
-		for _, kind := range kinds {
-			m.RemoveRRset([]dns.RR{&dns.ANY{Hdr: dns.RR_Header{Name: n.name, Rrtype: kind}}})
-		}
-		m.Insert([]dns.RR{n.ownershipClaimTXTRecord(claim)})
-		m.Insert(n.copyDesiredRecords())
+func (n *updater) addRecordReplacements(m *dns.Msg, claim string) {
+	kinds := []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}
+	if n.records[0].Header().Rrtype == dns.TypeSRV {
+		kinds = []uint16{dns.TypeSRV}
 	}
+	m.RemoveRRset([]dns.RR{n.ownershipClaimTXTRecord("")})
+	for _, kind := range kinds {
+		m.RemoveRRset([]dns.RR{&dns.ANY{Hdr: dns.RR_Header{Name: n.name, Rrtype: kind}}})
+	}
+	m.Insert([]dns.RR{n.ownershipClaimTXTRecord(claim)})
+	m.Insert(n.copyDesiredRecords())
 }
 
 // copyDesiredRecords returns a copy of the desired records, because dns.Msg modifies the records passed to it.

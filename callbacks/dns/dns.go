@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,9 +77,7 @@ func newUpdater(o Options) (*updater, error) {
 	if _, ok := dns.IsDomainName(n.claimName); !ok || o.Name == "" || !dns.IsSubDomain(n.zone, n.name) {
 		return nil, fmt.Errorf("Name %q is not in the zone %s: set it to the fully qualified name that clients connect to", o.Name, o.Zone)
 	}
-	if o.TTL == 0 {
-		o.TTL = defaultTTL
-	}
+	o.TTL = cmp.Or(o.TTL, defaultTTL)
 	if o.TTL < time.Second || o.TTL > 24*time.Hour || o.TTL%time.Second != 0 {
 		return nil, fmt.Errorf("invalid TTL %v: expected whole seconds from 1s to 24h", o.TTL)
 	}
@@ -212,7 +211,9 @@ func (n *updater) updateRecordsToThisMember(ctx context.Context, server string, 
 			return err
 		}
 		if found == own && n.lastClaim == own {
-			upToDate, err := n.sendUpdate(ctx, server, n.addPrerequisites(own, true))
+			check := n.newUpdate(own)
+			check.Used(n.copyDesiredRecords())
+			upToDate, err := n.sendUpdate(ctx, server, check)
 			switch {
 			case upToDate || err != nil:
 				return err
@@ -220,7 +221,9 @@ func (n *updater) updateRecordsToThisMember(ctx context.Context, server string, 
 				return fmt.Errorf("the server accepted the update, but %s does not have the record: delete the conflicting records at that name", n.name)
 			}
 		}
-		if justWritten, err = n.sendUpdate(ctx, server, n.addPrerequisites(found, false), n.addRecordReplacements(own)); err != nil {
+		update := n.newUpdate(found)
+		n.addRecordReplacements(update, own)
+		if justWritten, err = n.sendUpdate(ctx, server, update); err != nil {
 			return err
 		}
 		if justWritten {

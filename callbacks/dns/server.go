@@ -34,11 +34,7 @@ func (n *updater) readOwnershipClaim(ctx context.Context, server string) (string
 }
 
 // sendUpdate sends an RFC 2136 update. It reports whether the prerequisites held and the changes were applied.
-func (n *updater) sendUpdate(ctx context.Context, server string, parts ...func(*dns.Msg)) (bool, error) {
-	m := new(dns.Msg).SetUpdate(n.zone)
-	for _, add := range parts {
-		add(m)
-	}
+func (n *updater) sendUpdate(ctx context.Context, server string, m *dns.Msg) (bool, error) {
 	r, err := n.sendSigned(ctx, server, m)
 	return err == nil && r.Rcode == dns.RcodeSuccess, err
 }

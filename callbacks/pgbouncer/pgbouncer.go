@@ -10,6 +10,7 @@
 package pgbouncer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,10 +56,7 @@ type pooler struct {
 
 // New validates the options. It does not connect to the poolers.
 func New(o Options) (*Poolers, error) {
-	p := &Poolers{serverAddress: o.Server, drainTimeout: o.DrainTimeout}
-	if p.drainTimeout == 0 {
-		p.drainTimeout = time.Second
-	}
+	p := &Poolers{serverAddress: o.Server, drainTimeout: cmp.Or(o.DrainTimeout, time.Second)}
 	if len(o.Consoles) == 0 {
 		return nil, errors.New("pgbouncer: no admin console is configured: list one per pooler, such as " +
 			"postgres://admin:secret@host:6432/pgbouncer")
