@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -45,4 +46,14 @@ func ProgramOptions(v any) []string {
 		add(v)
 	}
 	return out
+}
+
+// OptionValue returns the value of the first --name=value in options, or "".
+func OptionValue(options []string, name string) string {
+	for _, o := range options {
+		if value, found := strings.CutPrefix(o, "--"+name+"="); found {
+			return value
+		}
+	}
+	return ""
 }

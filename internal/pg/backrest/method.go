@@ -93,14 +93,7 @@ func (b Method) args(command string, more ...string) []string {
 }
 
 // Option returns the value of an option of the restore command, or "".
-func (b Method) Option(name string) string {
-	for _, option := range b.options {
-		if value, found := strings.CutPrefix(option, "--"+name+"="); found {
-			return value
-		}
-	}
-	return ""
-}
+func (b Method) Option(name string) string { return pgsettings.OptionValue(b.options, name) }
 
 func (b Method) run(ctx context.Context, onLine func(string), command string, more ...string) ([]byte, error) {
 	args := b.args(command, append(more, "--log-level-stderr=warn", "--no-log-timestamp")...)

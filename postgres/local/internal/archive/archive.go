@@ -192,8 +192,8 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	}
 	var refused []string
 	var why error
-	done := func(file string) { // record progress immediately, so that the next call resumes here
-		err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
+	markHandled := func(file, from, to string) { // record progress immediately, so that the next call resumes here
+		err = errors.Join(err, a.setArchiveStatus(file, from, to))
 		a.mu.Lock()
 		a.archived.files[file] = true
 		a.mu.Unlock()
@@ -203,10 +203,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		if here && library != "" {
 			// Only the server can call an archive library, so mark the file as ready for its archiver. The library
 			// compares the file with any copy that the archive already has.
-			err = errors.Join(err, a.setArchiveStatus(file, doneSuffix, readySuffix))
-			a.mu.Lock()
-			a.archived.files[file] = true
-			a.mu.Unlock()
+			markHandled(file, doneSuffix, readySuffix)
 			continue
 		}
 		var refusal error
@@ -216,7 +213,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		switch {
 		case here && refusal == nil:
 			a.log.InfoContext(ctx, "archived a WAL file of a previous primary", "file", file)
-			done(file)
+			markHandled(file, readySuffix, doneSuffix)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case errors.Is(refusal, errTimelineCollision):
@@ -224,7 +221,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		case here && !a.isInArchive(ctx, file):
 			refused, why = append(refused, file), refusal
 		case here:
-			done(file)
+			markHandled(file, readySuffix, doneSuffix)
 		case !a.isInArchive(ctx, file):
 			missing = append(missing, file)
 		}
@@ -233,7 +230,7 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
 	}
 	for _, file := range refused {
-		done(file)
+		markHandled(file, readySuffix, doneSuffix)
 	}
 	if len(missing) > 0 && a.hasBackupOnTimeline(history.Tip) {
 		a.log.WarnContext(ctx, "the WAL archive has a gap, but a later base backup does not need it",

@@ -74,20 +74,14 @@ func (a *Archiver) BypassArchiveIfRestoreHangs(st postgres.Status) {
 // BypassHungRestoreDuringPromotion is like BypassArchiveIfRestoreHangs, but makes no allowance for a slow archive. It
 // runs until stop is called.
 func (a *Archiver) BypassHungRestoreDuringPromotion(ctx context.Context) (stop func()) {
-	return startPolling(ctx, func() {
-		if w := &a.restoreWatch; w.mu.TryLock() {
-			defer w.mu.Unlock()
-			a.interruptIdleRestoreLocked(restoreIdleTimeout)
-		}
-	})
+	return startPolling(ctx, func() { a.interruptIdleRestore(restoreIdleTimeout) })
 }
 
-// bypassUnresponsiveArchive shortens the wait for a restore_command after the archive has not responded to another request
-// either. A command that transfers data continues.
-func (a *Archiver) bypassUnresponsiveArchive() {
+// interruptIdleRestore calls interruptIdleRestoreLocked unless another check is running.
+func (a *Archiver) interruptIdleRestore(timeout time.Duration) {
 	if w := &a.restoreWatch; w.mu.TryLock() {
 		defer w.mu.Unlock()
-		a.interruptIdleRestoreLocked(unresponsiveIdleTimeout)
+		a.interruptIdleRestoreLocked(timeout)
 	}
 }
 

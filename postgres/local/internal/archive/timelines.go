@@ -52,7 +52,8 @@ func (a *Archiver) SkipUsedTimelineNumbers(ctx context.Context, current, minimum
 			if errors.Is(call.Err(), context.DeadlineExceeded) {
 				a.log.WarnContext(ctx, "the WAL archive did not respond; using a timeline number that it may already have",
 					"timeline", uint32(tl), "timeout", reserveTimeout)
-				a.bypassUnresponsiveArchive()
+				// Do not wait as long as usual for a restore_command. One that transfers data continues.
+				a.interruptIdleRestore(unresponsiveIdleTimeout)
 			} else { // The archive responds, so the promotion should replay its WAL despite an earlier failure.
 				_ = os.Remove(a.dir.WALFile(timelines.BypassMarker))
 			}

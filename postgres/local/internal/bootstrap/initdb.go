@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -77,7 +78,7 @@ func (b *Bootstrapper) Initdb(ctx context.Context, progress func(postgres.Progre
 	if err := b.cloner.RemoveStagingLeftovers(); err != nil {
 		return err
 	}
-	waldir := programs.OptionValue(b.cfg.InitdbOptions, "waldir")
+	waldir := pgsettings.OptionValue(b.cfg.InitdbOptions, "waldir")
 	if err := b.ensureEmptyWALDir(waldir); err != nil {
 		return err
 	}

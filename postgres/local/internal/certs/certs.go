@@ -226,7 +226,7 @@ func readTLSFiles(dataDir string, files tlsFiles) (state tlsState) {
 // that Go cannot parse are left to PostgreSQL to judge.
 func checkKeyPair(cert, key []byte, keyInfo os.FileInfo) error {
 	forbidden := os.FileMode(0o077)
-	if ownedByRoot(keyInfo) {
+	if isOwnedByRoot := fsutil.OwnerOf(keyInfo) == 0; isOwnedByRoot {
 		forbidden = 0o037
 	}
 	if keyInfo.Mode()&forbidden != 0 {
@@ -241,8 +241,4 @@ func checkKeyPair(cert, key []byte, keyInfo os.FileInfo) error {
 		return err
 	}
 	return nil
-}
-
-func ownedByRoot(info os.FileInfo) bool {
-	return fsutil.OwnerOf(info) == 0
 }

@@ -237,7 +237,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	info := cl.client.CopyConnInfo(pgclient.Replication, from).With("application_name", "pg_basebackup")
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
 		"--label=" + datadir.CloneBackupLabel}
-	if programs.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
+	if pgsettings.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
 	for _, option := range cl.cfg.BasebackupOptions {

@@ -13,13 +13,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
@@ -60,7 +60,7 @@ func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (Ext
 // externalWALDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
 // link. It returns "" if there is none.
 func (cl *Cloner) externalWALDir() string {
-	if dir := programs.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
+	if dir := pgsettings.OptionValue(cl.cfg.BasebackupOptions, "waldir"); dir != "" {
 		return filepath.Clean(dir)
 	}
 	return cl.currentExternalDir("pg_wal")

@@ -8,12 +8,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"time"
 
-	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // CheckClone implements local.Server.CheckClone, which documents it.
@@ -96,15 +95,7 @@ func (cl *Cloner) checkSpaceForSource(ctx context.Context, from postgres.Source)
 // sourceSize returns the size of the source's default tablespace in bytes. It omits pg_global, which is small and whose
 // size the rewind user may not query.
 func (cl *Cloner) sourceSize(ctx context.Context, from postgres.Source) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
-	defer cancel()
-	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
-		Params: map[string]string{"statement_timeout": "2000"}})
-	if err != nil {
-		return 0, err
-	}
-	defer pgsql.Close(conn)
-	text, err := pgsql.QueryText(ctx, conn, "SELECT pg_catalog.pg_tablespace_size('pg_default')::text")
+	text, err := cl.client.QuerySource(ctx, from, 2*time.Second, "SELECT pg_catalog.pg_tablespace_size('pg_default')::text")
 	if err != nil {
 		return 0, err
 	}

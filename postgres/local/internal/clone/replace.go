@@ -8,10 +8,10 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // CheckBaseBackupCanReplaceRewind returns nil if ReplaceWithBaseBackup can take the place of pg_rewind, and otherwise
@@ -19,7 +19,7 @@ import (
 // pg_rewind would.
 func (cl *Cloner) CheckBaseBackupCanReplaceRewind(ctx context.Context, from postgres.Source) error {
 	options := cl.cfg.BasebackupOptions
-	if programs.OptionValue(options, "max-rate") != "" || programs.OptionValue(options, "checkpoint") == "spread" {
+	if pgsettings.OptionValue(options, "max-rate") != "" || pgsettings.OptionValue(options, "checkpoint") == "spread" {
 		return errors.New("the basebackup option max-rate or checkpoint slows a base backup down")
 	}
 	if cl.externalWALDir() != "" {

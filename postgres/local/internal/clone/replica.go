@@ -66,13 +66,11 @@ func (cl *Cloner) checkBackupOnSourceHistory(ctx context.Context, dir string, c 
 	if err != nil && ctx.Err() == nil && !errors.Is(err, postgres.ErrMajor) && (known || restore != "") {
 		cl.log.WarnContext(ctx, "source became unreachable during the restore; keeping the restored data without checking its timeline",
 			"source", from.Name, "error", err)
-		if !known {
-			restore = strings.ReplaceAll(restore, cl.dir.Path, dir) // the data is still in the staging directory
-			err = cl.programs.RunShell(ctx, dir, restore, "%p", path, "%f", name, "%r", name)
-		} else {
-			err = nil
+		if known {
+			return nil
 		}
-		return err
+		restore = strings.ReplaceAll(restore, cl.dir.Path, dir) // the data is still in the staging directory
+		return cl.programs.RunShell(ctx, dir, restore, "%p", path, "%f", name, "%r", name)
 	}
 	if err != nil {
 		return err

@@ -56,26 +56,8 @@ func moveContents(from, to string) error {
 	return errors.Join(err, atomicfile.Sync(to), atomicfile.Sync(from))
 }
 
-// swapContents replaces the contents of dir with those staged inside it. It calls between after moving the old ones out.
-func swapContents(dir string, between func() error) error {
-	fresh, old := filepath.Join(dir, InnerStagingDir), filepath.Join(dir, InnerOldDir)
-	if err := errors.Join(os.RemoveAll(old), os.Mkdir(old, 0o700)); err != nil {
-		return err
-	}
-	if err := moveContents(dir, old); err != nil {
-		return fmt.Errorf("preserve the contents of %s: %w", dir, err)
-	}
-	if err := between(); err != nil {
-		return err
-	}
-	if err := moveContents(fresh, dir); err != nil {
-		return fmt.Errorf("install the new contents of %s: %w", dir, err)
-	}
-	return os.Remove(fresh)
-}
-
-// overwriteContents replaces the contents of dir with those staged inside it. Unlike swapContents, it deletes the current
-// contents and keeps those that were preserved earlier.
+// overwriteContents replaces the contents of dir with those staged inside it. Unlike swapDataDirContents, it deletes the
+// current contents and keeps those that were preserved earlier.
 func overwriteContents(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -89,6 +71,11 @@ func overwriteContents(dir string) error {
 			return err
 		}
 	}
+	return installStagedContents(dir)
+}
+
+// installStagedContents moves the contents that were staged inside dir into place.
+func installStagedContents(dir string) error {
 	fresh := filepath.Join(dir, InnerStagingDir)
 	if err := moveContents(fresh, dir); err != nil {
 		return fmt.Errorf("install the new contents of %s: %w", dir, err)
@@ -101,11 +88,21 @@ func (cl *Cloner) swapDataDirContents() error {
 	if err := cl.dir.WriteMarker(datadir.CloneMarker, markerMovingOut); err != nil {
 		return err
 	}
-	err := swapContents(cl.dir.Path, func() error { return cl.dir.WriteMarker(datadir.CloneMarker, markerMovingIn) })
-	if err == nil {
-		cl.log.Info("replaced the contents of the data directory", "previous_copy", cl.dir.Join(InnerOldDir))
+	old := cl.dir.Join(InnerOldDir)
+	if err := errors.Join(os.RemoveAll(old), os.Mkdir(old, 0o700)); err != nil {
+		return err
 	}
-	return err
+	if err := moveContents(cl.dir.Path, old); err != nil {
+		return fmt.Errorf("preserve the contents of %s: %w", cl.dir.Path, err)
+	}
+	if err := cl.dir.WriteMarker(datadir.CloneMarker, markerMovingIn); err != nil {
+		return err
+	}
+	if err := installStagedContents(cl.dir.Path); err != nil {
+		return err
+	}
+	cl.log.Info("replaced the contents of the data directory", "previous_copy", old)
+	return nil
 }
 
 // recoverContentSwap recovers from an interrupted swapDataDirContents: it rolls back the first phase or completes the

@@ -44,12 +44,12 @@ type installation struct{ postgres, binDir string }
 func (i installation) program(name string) string { return filepath.Join(i.binDir, name) }
 
 func (c *Copier) installationOf(major int) (installation, error) {
-	binDir, err := c.programs.FindBinDir(major)
+	binDir, err := c.Programs.FindBinDir(major)
 	if err != nil {
 		return installation{}, fmt.Errorf("the backup is from another major version: %w", err)
 	}
-	if major == c.programs.Major() { // The program may have another name.
-		return installation{postgres: c.programs.Paths()["postgres"], binDir: binDir}, nil
+	if major == c.Programs.Major() { // The program may have another name.
+		return installation{postgres: c.Programs.Paths()["postgres"], binDir: binDir}, nil
 	}
 	return installation{postgres: filepath.Join(binDir, "postgres"), binDir: binDir}, nil
 }
@@ -65,7 +65,7 @@ func (c *Copier) startServer(in *instance, overrides map[string]string) error {
 		return err
 	}
 	s := &server{dataDir: in.dataDir(), programs: found, major: r.Recovery.Backup.Major, port: r.Port,
-		user: c.client.WorkingCredentials(pgclient.Superuser).Username, database: c.cfg.Database}
+		user: c.Client.WorkingCredentials(pgclient.Superuser).Username, database: c.Database}
 	// The ALTER SYSTEM settings of the backup, and any that were made in the copy, must not take effect.
 	err = atomicfile.Write(filepath.Join(in.dataDir(), autoConfName), nil, 0o600)
 	if err := errors.Join(err, c.writeConfig(in)); err != nil {
@@ -80,7 +80,7 @@ func (c *Copier) startServer(in *instance, overrides map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		args = append(args, "-c", name+"="+parameters[name])
 	}
-	if err := s.start(c.programs, args, r.Purpose == feature.PurposeTest); err != nil {
+	if err := s.start(c.Programs, args, r.Purpose == feature.PurposeTest); err != nil {
 		return err
 	}
 	in.server.Store(s)
@@ -120,7 +120,7 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 		"hba_file":    filepath.Join(in.dir, "pg_hba.conf"),
 		"ident_file":  filepath.Join(in.dir, "pg_ident.conf"),
 
-		"listen_addresses": strings.Join(c.cfg.ListenHosts, ","), "port": strconv.Itoa(r.Port),
+		"listen_addresses": strings.Join(c.ListenHosts, ","), "port": strconv.Itoa(r.Port),
 		"unix_socket_directories": ".", "unix_socket_permissions": "0700", "cluster_name": "copy-" + r.ID,
 
 		"archive_mode": "off", "primary_conninfo": "", "restore_command": "", "synchronous_standby_names": "",
@@ -161,8 +161,8 @@ func (c *Copier) isolatingParameters(in *instance) (map[string]string, error) {
 
 // writeConfig writes the configuration files of a copy, from the member's current ones.
 func (c *Copier) writeConfig(in *instance) error {
-	member := pgconf.ReadWithIncludes(c.dir.ConfigFile())
-	maps.Copy(member, pgconf.ReadAutoConf(c.dir.Path))
+	member := pgconf.ReadWithIncludes(c.Dir.ConfigFile())
+	maps.Copy(member, pgconf.ReadAutoConf(c.Dir.Path))
 	p := map[string]string{"shared_preload_libraries": keepStorageLibraries(member["shared_preload_libraries"])}
 	for _, name := range inheritedParameters {
 		if value, found := member[name]; found {
@@ -171,7 +171,7 @@ func (c *Copier) writeConfig(in *instance) error {
 	}
 	for name, byDefault := range tlsFileParameters {
 		if p[name] = cmp.Or(member[name], byDefault); p[name] != "" && !filepath.IsAbs(p[name]) {
-			p[name] = c.dir.Join(p[name])
+			p[name] = c.Dir.Join(p[name])
 		}
 	}
 	// This is how often the server looks for more WAL. A complete copy gets none.
@@ -184,12 +184,12 @@ func (c *Copier) writeConfig(in *instance) error {
 	hba := "local all all trust\nhost replication all all reject\n"
 	var ident []byte
 	if !in.record.isPrivate() {
-		memberHBA, err := os.ReadFile(c.dir.ResolveConfigPath(cmp.Or(member["hba_file"], "pg_hba.conf")))
+		memberHBA, err := os.ReadFile(c.Dir.ResolveConfigPath(cmp.Or(member["hba_file"], "pg_hba.conf")))
 		if err != nil {
 			return fmt.Errorf("read the member's pg_hba.conf: %w", err)
 		}
 		hba += string(memberHBA)
-		ident, _ = os.ReadFile(c.dir.ResolveConfigPath(cmp.Or(member["ident_file"], "pg_ident.conf"))) // It is optional.
+		ident, _ = os.ReadFile(c.Dir.ResolveConfigPath(cmp.Or(member["ident_file"], "pg_ident.conf"))) // It is optional.
 	}
 	files := map[string]string{"postgresql.conf": pgconf.FormatAutoConf(p), "pg_hba.conf": hba, "pg_ident.conf": string(ident)}
 	for name, content := range files {
@@ -214,8 +214,8 @@ func (c *Copier) connString(purpose feature.CopyPurpose, s *server) string {
 	if purpose == feature.PurposeTest {
 		return info.With("host", s.socketDir()).With("port", strconv.Itoa(s.port)).String()
 	}
-	account := c.client.WorkingCredentials(pgclient.Superuser)
-	return info.With("host", c.cfg.PeerHost).With("port", strconv.Itoa(s.port)).With("sslmode", account.SSLMode).
+	account := c.Client.WorkingCredentials(pgclient.Superuser)
+	return info.With("host", c.PeerHost).With("port", strconv.Itoa(s.port)).With("sslmode", account.SSLMode).
 		With("sslrootcert", account.SSLRootCert).String()
 }
 

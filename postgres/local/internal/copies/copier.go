@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -17,10 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/bootstrap"
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
-	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // restartWait is how long Copies waits for the copies that it has to start.
@@ -28,11 +24,7 @@ const restartWait = 5 * time.Second
 
 // Copier implements feature.Copier, which documents its methods.
 type Copier struct {
-	cfg      component.Core
-	dir      *datadir.Dir
-	programs *programs.Runner
-	client   *pgclient.Client
-	log      *slog.Logger
+	component.Core
 
 	loadOnce   sync.Once
 	background sync.WaitGroup // watchers and removals
@@ -63,7 +55,7 @@ type instance struct {
 
 // Attach adds restored copies, restores in place and the recovery of a lost cluster to a server. It does no I/O.
 func Attach(core component.Core, f *component.Features) {
-	c := &Copier{cfg: core, dir: core.Dir, programs: core.Programs, client: core.Client, log: core.Log, instances: map[string]*instance{}}
+	c := &Copier{Core: core, instances: map[string]*instance{}}
 	f.Copier = c
 	f.Copies = c
 	f.Replace = c
@@ -71,7 +63,7 @@ func Attach(core component.Core, f *component.Features) {
 }
 
 func (c *Copier) newInstance(id string) *instance {
-	in := &instance{layout: layout{dir: filepath.Join(copiesDirOf(c.dir.Path), id)}, busy: make(chan struct{}, 1)}
+	in := &instance{layout: layout{dir: filepath.Join(copiesDirOf(c.Dir.Path), id)}, busy: make(chan struct{}, 1)}
 	in.record.ID = id
 	in.lifetime, in.end = context.WithCancelCause(context.Background())
 	return in
@@ -107,20 +99,20 @@ func (in *instance) isRunning() bool {
 // and starts none.
 func (c *Copier) CleanUpAfterCrashOnce() {
 	c.loadOnce.Do(func() {
-		entries, _ := os.ReadDir(copiesDirOf(c.dir.Path))
+		entries, _ := os.ReadDir(copiesDirOf(c.Dir.Path))
 		for _, e := range entries {
 			if !e.IsDir() || !idPattern.MatchString(e.Name()) {
 				continue
 			}
 			in := c.newInstance(e.Name())
-			err := readJSON(in.recordFile(), &in.record)
+			err := fsutil.ReadJSON(in.recordFile(), &in.record)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				c.log.Warn("failed to read the record of a restored copy", "path", in.dir, "error", err)
+				c.Log.Warn("failed to read the record of a restored copy", "path", in.dir, "error", err)
 				continue
 			}
 			in.isComplete.Store(err == nil)
 			in.isDetached.Store(in.record.Detached)
-			if state := new(feature.Replacement); err == nil && readJSON(in.replacementFile(), state) == nil {
+			if state := new(feature.Replacement); err == nil && fsutil.ReadJSON(in.replacementFile(), state) == nil {
 				in.replacement.Store(state)
 			}
 			if err != nil {
@@ -151,7 +143,7 @@ func (c *Copier) register(in *instance) error {
 			return
 		}
 		if err := c.remove(context.Background(), in); err != nil {
-			c.log.Warn("failed to remove a restored copy", "path", in.dir, "error", err)
+			c.Log.Warn("failed to remove a restored copy", "path", in.dir, "error", err)
 		}
 	})
 	return nil
@@ -168,9 +160,7 @@ func (c *Copier) Close() {
 	}
 	for _, in := range all {
 		_ = in.lock(context.Background()) // Whatever holds the lock stops when the lifetime ends.
-		if s := in.server.Load(); s != nil {
-			s.kill()
-		}
+		in.killServer()
 		in.unlock()
 	}
 	c.background.Wait()
@@ -258,7 +248,7 @@ func (c *Copier) restart(ctx context.Context, in *instance) {
 		return c.ensureReady(ctx, in)
 	})
 	if err != nil && ctx.Err() == nil {
-		c.log.WarnContext(ctx, "failed to start a restored copy", "path", in.dir, "error", err)
+		c.Log.WarnContext(ctx, "failed to start a restored copy", "path", in.dir, "error", err)
 	}
 }
 
@@ -287,7 +277,7 @@ func (c *Copier) RemoveCopy(ctx context.Context, id string) (err error) {
 func (c *Copier) RemoveInnerCopies(ctx context.Context) (err error) {
 	for _, in := range c.all() {
 		if slices.ContainsFunc(in.dirs(), isInsideMemberDir) {
-			c.log.WarnContext(ctx, "removing a restored copy because the data directory is being rewritten", "path", in.dir)
+			c.Log.WarnContext(ctx, "removing a restored copy because the data directory is being rewritten", "path", in.dir)
 			in.end(errors.New("the member's data directory is being rewritten"))
 			err = errors.Join(err, c.remove(ctx, in))
 		}
@@ -307,9 +297,7 @@ func (c *Copier) remove(ctx context.Context, in *instance) error {
 	if !isRegistered { // The directory may already belong to a new copy.
 		return nil
 	}
-	if s := in.server.Load(); s != nil {
-		s.kill()
-	}
+	in.killServer()
 	if err := in.removeFiles(); err != nil {
 		return fmt.Errorf("remove %s: %w", in.dir, err)
 	}

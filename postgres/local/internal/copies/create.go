@@ -28,9 +28,9 @@ func (c *Copier) CreateCopy(ctx context.Context, id string, purpose feature.Copy
 	if !slices.Contains([]feature.CopyPurpose{feature.PurposeTest, feature.PurposeInspect, feature.PurposeReplace}, purpose) {
 		return feature.Copy{}, fmt.Errorf("unknown purpose %q", purpose)
 	}
-	if purpose == feature.PurposeReplace && r.Backup.Major != c.programs.Major() {
+	if purpose == feature.PurposeReplace && r.Backup.Major != c.Programs.Major() {
 		return feature.Copy{}, fmt.Errorf("a backup of PostgreSQL %d cannot replace a cluster of version %d", r.Backup.Major,
-			c.programs.Major())
+			c.Programs.Major())
 	}
 	begin := time.Now()
 	err = c.withNew(ctx, id, func(ctx context.Context, in *instance) (keep bool, err error) {
@@ -65,7 +65,7 @@ func (c *Copier) withNew(ctx context.Context, id string, f func(context.Context,
 	}
 	in := c.newInstance(id)
 	if isInsideMemberDir(in.dir) {
-		if state, _, _ := c.dir.State(); state != postgres.DataReady {
+		if state, _, _ := c.Dir.State(); state != postgres.DataReady {
 			return errors.New("a copy would be inside the data directory, which is empty or being replaced")
 		}
 	}
@@ -150,7 +150,7 @@ func checkRecovery(r backup.Recovery) error {
 func (c *Copier) restore(ctx context.Context, in *instance, repo backup.Repository, progress func(string)) (err error) {
 	var plan externalPlan
 	if in.record.Purpose == feature.PurposeReplace {
-		if plan, err = in.createExternalDirs(c.dir.Path); err != nil {
+		if plan, err = in.createExternalDirs(c.Dir.Path); err != nil {
 			return err
 		}
 		in.record.External = plan.byMemberDir

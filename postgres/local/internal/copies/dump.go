@@ -19,7 +19,7 @@ import (
 // catalogs, and tables only with COPY. Even planning a SELECT would evaluate the constants in a table's index expressions.
 func (c *Copier) DumpTables(ctx context.Context, id, database string, tables []string, w io.Writer) (err error) {
 	defer fsutil.WrapError(&err, "dump tables of copy "+id)
-	database = cmp.Or(database, c.cfg.Database)
+	database = cmp.Or(database, c.Database)
 	var s *server
 	var dir string
 	err = c.withComplete(ctx, id, func(ctx context.Context, in *instance) error {
@@ -38,7 +38,7 @@ func (c *Copier) DumpTables(ctx context.Context, id, database string, tables []s
 		if program == "pg_dump" {
 			args = append(args, "--no-password", "--lock-wait-timeout=60s", "--encoding="+plan.Encoding)
 		}
-		_, err := c.programs.Run(ctx, programs.Invocation{Program: s.programs.program(program), Args: args, Env: s.clientEnv(database),
+		_, err := c.Programs.Run(ctx, programs.Invocation{Program: s.programs.program(program), Args: args, Env: s.clientEnv(database),
 			Stdout: stdout})
 		return err
 	}

@@ -81,9 +81,7 @@ func (c *Copier) moveToNewTimeline(ctx context.Context, id string, move func(con
 			return err
 		}
 		err := move(ctx, in)
-		if s := in.server.Load(); s != nil {
-			s.kill()
-		}
+		in.killServer()
 		if err != nil {
 			return err
 		}
@@ -104,7 +102,7 @@ func (c *Copier) moveToNewTimeline(ctx context.Context, id string, move func(con
 
 // startUnreachable starts the server of a detached copy so that neither a client nor a background worker can use it.
 func (c *Copier) startUnreachable(in *instance, overrides map[string]string) (*server, error) {
-	member, err := datadir.ReadControl(c.dir.Path)
+	member, err := datadir.ReadControl(c.Dir.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -150,18 +148,18 @@ WHERE slot_type = 'physical' AND NOT temporary AND slot_name = translate(lower(a
 func (c *Copier) statementsForPrimary(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
-	conn, err := c.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
+	conn, err := c.Client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
 	if err != nil {
 		return "", err
 	}
 	defer pgsql.Close(conn)
-	name := func(a pgclient.Account) string { return c.client.WorkingCredentials(a).Username }
+	name := func(a pgclient.Account) string { return c.Client.WorkingCredentials(a).Username }
 	sql, err := pgsql.QueryText(ctx, conn, accountsSQL, name(pgclient.Superuser), name(pgclient.Replication), name(pgclient.Rewind))
 	if err != nil {
 		return "", err
 	}
 	if name(pgclient.Rewind) != name(pgclient.Superuser) {
-		sql += c.client.RewindGrantSQL()
+		sql += c.Client.RewindGrantSQL()
 	}
 	slots, err := pgsql.QueryText(ctx, conn, memberSlotsSQL)
 	return slots + sql, err

@@ -79,14 +79,6 @@ func writeJSON(path string, value any) error {
 	return atomicfile.Write(path, content, 0o600)
 }
 
-func readJSON(path string, value any) error {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(content, value)
-}
-
 // externalPlan says where a copy that may replace the data directory keeps pg_wal and the member's tablespaces.
 type externalPlan struct {
 	byMemberDir map[string]string
@@ -138,7 +130,7 @@ func (l layout) checkLinks(external map[string]string) error {
 // dirs returns all directories of the copy, beginning with its own.
 func (l layout) dirs() []string {
 	var external map[string]string
-	_ = readJSON(l.externalFile(), &external) // Most copies have no such file.
+	_ = fsutil.ReadJSON(l.externalFile(), &external) // Most copies have no such file.
 	return append([]string{l.dir}, slices.Sorted(maps.Values(external))...)
 }
 
@@ -153,7 +145,7 @@ func (l layout) removeFiles() error {
 		return err
 	}
 	var external map[string]string
-	if err := readJSON(l.externalFile(), &external); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := fsutil.ReadJSON(l.externalFile(), &external); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, dir := range external {

@@ -28,12 +28,10 @@ func (r record) mayBecomeCluster() bool {
 // RecoverDataDir replays the WAL of r in the member's data directory, into which the caller has restored r.Backup. It stops
 // where a copy would, and leaves the directory as [Detached] describes it. A promotion then begins the timeline next.
 func (c *Copier) RecoverDataDir(ctx context.Context, repo backup.Repository, r backup.Recovery, next wal.Timeline) (feature.Copy, error) {
-	in := &instance{layout: layout{dir: filepath.Join(c.dir.StateDir, "recovery"), data: c.dir.Path}}
+	in := &instance{layout: layout{dir: filepath.Join(c.Dir.StateDir, "recovery"), data: c.Dir.Path}}
 	in.record.Copy = feature.Copy{ID: "recovery", Purpose: purposeLostCluster, Recovery: r}
 	defer func() {
-		if s := in.server.Load(); s != nil {
-			s.kill()
-		}
+		in.killServer()
 		_ = os.RemoveAll(in.dir) // The next attempt empties it.
 	}()
 	if err := errors.Join(checkRecovery(r), createEmptyDir(in.dir)); err != nil {

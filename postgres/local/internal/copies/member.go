@@ -24,7 +24,7 @@ import (
 // newest timeline that it has received.
 func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 	defer fsutil.WrapError(&err, "determine the current branch")
-	control, err := datadir.ReadFullControl(c.dir.Path)
+	control, err := datadir.ReadFullControl(c.Dir.Path)
 	if err != nil {
 		return backup.Branch{}, err
 	}
@@ -33,14 +33,14 @@ func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 	if tip.Timeline == 1 {
 		return b, nil
 	}
-	content, err := os.ReadFile(c.dir.WALFile(tip.Timeline.HistoryFileName()))
+	content, err := os.ReadFile(c.Dir.WALFile(tip.Timeline.HistoryFileName()))
 	if err != nil {
 		return backup.Branch{}, err
 	}
 	tip.Content = string(content)
 	derived := timelines.AncestorHistoryFiles(tip)
 	for _, timeline := range slices.Sorted(maps.Keys(derived)) {
-		content, err := os.ReadFile(c.dir.WALFile(timeline.HistoryFileName()))
+		content, err := os.ReadFile(c.Dir.WALFile(timeline.HistoryFileName()))
 		if errors.Is(err, fs.ErrNotExist) { // A clone may have only the latest file.
 			content, err = []byte(derived[timeline]), nil
 		}
@@ -68,7 +68,7 @@ func (c *Copier) MarkWAL(ctx context.Context) (_ wal.Position, _ time.Time, err 
 	defer fsutil.WrapError(&err, "mark the WAL")
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
-	conn, err := c.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
+	conn, err := c.Client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
 	if err != nil {
 		return wal.Position{}, time.Time{}, err
 	}

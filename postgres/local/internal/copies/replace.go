@@ -49,7 +49,7 @@ func (c *Copier) Replacement() feature.Replacement {
 // StageReplacement implements feature.Replacer.
 func (c *Copier) StageReplacement(ctx context.Context, id string, repo backup.Repository, r backup.Recovery,
 	progress func(string)) (staged feature.Copy, err error) {
-	if err := checkSwappable(c.dir.Path); err != nil {
+	if err := checkSwappable(c.Dir.Path); err != nil {
 		return staged, err
 	}
 	if in := c.find(id); in == nil || in.lifetime.Err() != nil {
@@ -102,7 +102,7 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 		}
 		// The file also lists the member's tablespaces that did not exist at the target. They are emptied.
 		external := map[string]string{}
-		if err := errors.Join(c.dir.CheckStopped(), readJSON(in.externalFile(), &external)); err != nil {
+		if err := errors.Join(c.Dir.CheckStopped(), fsutil.ReadJSON(in.externalFile(), &external)); err != nil {
 			return err
 		}
 		maps.Copy(external, in.record.External)
@@ -111,7 +111,7 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 		if err := in.saveReplacement(state); err != nil {
 			return err
 		}
-		if err := c.dir.WriteMarker(datadir.CloneMarker, "restore in place"); err != nil {
+		if err := c.Dir.WriteMarker(datadir.CloneMarker, "restore in place"); err != nil {
 			return err
 		}
 		for memberDir, copyDir := range external {
@@ -122,10 +122,10 @@ func (c *Copier) InstallReplacement(ctx context.Context, id string) (err error) 
 				return err
 			}
 		}
-		if err := swapEntries(c.dir.Path, in.dataDir(), holdsData); err != nil {
+		if err := swapEntries(c.Dir.Path, in.dataDir(), holdsData); err != nil {
 			return err
 		}
-		if err := c.dir.RemoveMarker(datadir.CloneMarker); err != nil {
+		if err := c.Dir.RemoveMarker(datadir.CloneMarker); err != nil {
 			return err
 		}
 		state.Phase = feature.ReplacementInstalled
@@ -186,5 +186,5 @@ func (c *Copier) AbandonInstallation() error {
 
 // ArchiveLastWAL implements feature.Replacer.
 func (c *Copier) ArchiveLastWAL(ctx context.Context) (wal.LSN, error) {
-	return c.cfg.Archiver.ArchiveLastWAL(ctx)
+	return c.Archiver.ArchiveLastWAL(ctx)
 }

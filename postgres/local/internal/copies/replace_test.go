@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 )
 
@@ -59,7 +60,7 @@ func TestInstallationKeepsOtherFilesInTablespaceLocation(t *testing.T) {
 	fill(member.Path, location, walDir, "member")
 	require.NoError(t, os.WriteFile(filepath.Join(location, "PG_16_202307071"), []byte("other cluster"), 0o600))
 
-	c := &Copier{dir: member, log: slog.New(slog.DiscardHandler), instances: map[string]*instance{}}
+	c := &Copier{Core: component.Core{Dir: member, Log: slog.New(slog.DiscardHandler)}, instances: map[string]*instance{}}
 	c.CleanUpAfterCrashOnce()
 	in := c.newInstance("r1")
 	c.instances["r1"] = in

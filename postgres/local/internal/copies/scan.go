@@ -63,7 +63,7 @@ func commitOrRestorePoint(record walrecord.Record, major int) (feature.WALRecord
 
 // segmentSizeOf returns the size of the segments of a system identifier. It lists the repository only for a former one.
 func (c *Copier) segmentSizeOf(ctx context.Context, repo backup.Repository, systemID string) (uint64, error) {
-	if control, err := datadir.ReadControl(c.dir.Path); err == nil && control.SystemID == systemID {
+	if control, err := datadir.ReadControl(c.Dir.Path); err == nil && control.SystemID == systemID {
 		return control.SegmentSize, nil
 	}
 	catalog, err := repo.Catalog(ctx)

@@ -121,10 +121,7 @@ func (s *server) isRunning() bool {
 }
 
 func (s *server) exitError() error {
-	if s.exitErr == nil {
-		return errors.New("the server of the copy was shut down")
-	}
-	return s.exitErr
+	return cmp.Or(s.exitErr, errors.New("the server of the copy was shut down"))
 }
 
 func (s *server) signal(sig syscall.Signal) {
@@ -313,4 +310,11 @@ func (s *server) awaitReplay(ctx context.Context, lsn wal.LSN) error {
 		}
 		return replayed == lsn, nil
 	})
+}
+
+// killServer shuts down the server of the copy immediately, if it has one.
+func (in *instance) killServer() {
+	if s := in.server.Load(); s != nil {
+		s.kill()
+	}
 }

@@ -32,7 +32,7 @@ func spaceAt(dir string) (int64, error) {
 }
 
 // FreeSpace implements feature.Copier. It covers the file system of the data directory.
-func (c *Copier) FreeSpace(context.Context) (int64, error) { return spaceAt(c.dir.Path) }
+func (c *Copier) FreeSpace(context.Context) (int64, error) { return spaceAt(c.Dir.Path) }
 
 // checkSpace checks that a backup fits. The size of each tablespace is unknown, so it can only add up the file systems.
 func (in *instance) checkSpace() error {
@@ -74,7 +74,7 @@ func (c *Copier) watch(in *instance) {
 		case <-checks.C:
 			// A detached copy does not grow, and may be halfway into the data directory.
 			if err := in.checkReserve(); err != nil && !in.isDetached.Load() {
-				c.log.Warn("removing a restored copy to protect the member", "path", in.dir, "reason", err)
+				c.Log.Warn("removing a restored copy to protect the member", "path", in.dir, "reason", err)
 				in.end(err)
 			}
 		case <-reloads.C:
@@ -105,7 +105,7 @@ func (c *Copier) reloadIfIdle(in *instance) {
 		return
 	}
 	if err := c.reload(in); err != nil {
-		c.log.Warn("failed to update the configuration of a restored copy", "path", in.dir, "error", err)
+		c.Log.Warn("failed to update the configuration of a restored copy", "path", in.dir, "error", err)
 	}
 }
 

@@ -41,7 +41,7 @@ func (c *Copier) VerifyCopy(ctx context.Context, id string, q backup.Query) (fin
 		if findings, err = c.runAmcheck(ctx, s); err != nil || q.SQL == "" {
 			return err
 		}
-		failure, err := runUserQuery(ctx, s, cmp.Or(q.Database, c.cfg.Database), q.SQL)
+		failure, err := runUserQuery(ctx, s, cmp.Or(q.Database, c.Database), q.SQL)
 		if failure != "" {
 			findings = append(findings, "the test query "+failure)
 		}
@@ -107,7 +107,7 @@ func (c *Copier) runAmcheck(ctx context.Context, s *server) (findings []string, 
 		}
 	}
 	report := amcheckReport{}
-	_, err = c.programs.Run(ctx, programs.Invocation{Program: s.programs.program("pg_amcheck"), Args: []string{"--all"},
+	_, err = c.Programs.Run(ctx, programs.Invocation{Program: s.programs.program("pg_amcheck"), Args: []string{"--all"},
 		Env: s.clientEnv(s.database), Stdout: &report, LowPriority: true})
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == amcheckFoundProblems && len(report) > 0 {

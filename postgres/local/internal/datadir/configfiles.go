@@ -60,10 +60,7 @@ func (d *Dir) RestoreConfigFiles() error {
 
 // ResolveConfigPath resolves path relative to ConfigDir.
 func (d *Dir) ResolveConfigPath(path string) string {
-	if filepath.IsAbs(path) {
-		return filepath.Clean(path)
-	}
-	return filepath.Join(d.ConfigDir, path)
+	return filepath.Clean(fsutil.Resolve(d.ConfigDir, path))
 }
 
 // Suffixes under which a manually edited file is preserved before pgregent overwrites it.

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -35,8 +34,7 @@ func ExternalLinks(dir string) map[string]string {
 // RecordedExternalLinks reads LinksFile. The result is never nil.
 func (d *Dir) RecordedExternalLinks() map[string]string {
 	var links map[string]string
-	content, err := os.ReadFile(filepath.Join(d.StateDir, LinksFile))
-	if err != nil || json.Unmarshal(content, &links) != nil || links == nil {
+	if fsutil.ReadJSON(filepath.Join(d.StateDir, LinksFile), &links) != nil || links == nil {
 		return map[string]string{}
 	}
 	return links

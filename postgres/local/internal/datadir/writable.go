@@ -128,10 +128,7 @@ func isRegularFile(path string) bool {
 
 // absolutePath returns the absolute form of a path in a parameter.
 func (d *Dir) absolutePath(path string) string {
-	if filepath.IsAbs(path) {
-		return filepath.Clean(path)
-	}
-	return d.Join(path)
+	return filepath.Clean(fsutil.Resolve(d.Path, path))
 }
 
 // PermissionRemedy says how to make the first path writable, together with all others that have the same error.

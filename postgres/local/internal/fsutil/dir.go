@@ -17,10 +17,7 @@ func LinkTarget(path string) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	if !filepath.IsAbs(target) {
-		return filepath.Join(filepath.Dir(path), target), true
-	}
-	return filepath.Clean(target), true
+	return filepath.Clean(Resolve(filepath.Dir(path), target)), true
 }
 
 // IsSymlink reports whether path is a symbolic link.
@@ -124,4 +121,12 @@ func IsEmptyDir(path string) (bool, error) {
 // IsUnmovable reports whether dir exists and cannot be renamed.
 func IsUnmovable(dir string) bool {
 	return Exists(dir) && (IsMountPoint(dir) || !IsWritable(filepath.Dir(dir)))
+}
+
+// Resolve returns path if it is absolute, and otherwise its place in dir.
+func Resolve(dir, path string) string {
+	if filepath.IsAbs(path) {
+		return path
+	}
+	return filepath.Join(dir, path)
 }

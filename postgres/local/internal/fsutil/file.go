@@ -4,6 +4,7 @@ package fsutil
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -134,4 +135,13 @@ func WrapError(err *error, what string) {
 	if *err != nil {
 		*err = fmt.Errorf("local: %s: %w", what, *err)
 	}
+}
+
+// ReadJSON decodes the contents of a file into value.
+func ReadJSON(path string, value any) error {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(content, value)
 }

@@ -240,3 +240,17 @@ func (cl *Client) ClassifyError(err error) error {
 	}
 	return err
 }
+
+// QuerySource logs in to another server as the rewind user, and runs sql like pgsql.QueryText. The server cancels the
+// statement after timeout.
+func (cl *Client) QuerySource(ctx context.Context, from postgres.Source, timeout time.Duration, sql string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
+	defer cancel()
+	params := map[string]string{"statement_timeout": fmt.Sprint(timeout.Milliseconds())}
+	conn, err := cl.Connect(ctx, Target{Host: from.Host, Port: from.Port, Account: Rewind, Params: params})
+	if err != nil {
+		return "", err
+	}
+	defer pgsql.Close(conn)
+	return pgsql.QueryText(ctx, conn, sql)
+}

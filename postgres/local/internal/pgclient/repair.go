@@ -2,7 +2,6 @@ package pgclient
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -80,15 +79,9 @@ func (cl *Client) RepairRoles(ctx context.Context, conn *pgconn.PgConn, at wal.L
 
 func (cl *Client) repairRole(ctx context.Context, conn *pgconn.PgConn, account Account) error {
 	want := cl.accounts.stateOf(account).current
-	text, err := pgsql.QueryText(ctx, conn, roleSQL, want.Username, cl.cfg.Database, strings.Join(rewindFunctions, ";"))
-	if err != nil {
-		return err
-	}
 	var is roleFacts
-	if text != "" {
-		if err := json.Unmarshal([]byte(text), &is); err != nil {
-			return err
-		}
+	if err := pgsql.QueryJSON(ctx, conn, &is, roleSQL, want.Username, cl.cfg.Database, strings.Join(rewindFunctions, ";")); err != nil {
+		return err
 	}
 	role := pgsql.QuoteIdent(want.Username)
 	var statements, repaired []string

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
 // maxIncludeDepth is PostgreSQL's limit on nested configuration files.
@@ -32,10 +34,7 @@ func readParametersInto(parameters map[string]string, path string, depth int) {
 			continue
 		}
 		name, value := strings.ToLower(match[1]), Unquote(match[2])
-		included := value
-		if !filepath.IsAbs(included) {
-			included = filepath.Join(filepath.Dir(path), included)
-		}
+		included := fsutil.Resolve(filepath.Dir(path), value)
 		switch name {
 		case "include", "include_if_exists":
 			readParametersInto(parameters, included, depth+1)

@@ -72,9 +72,7 @@ func ProcPath(pid int, name string) string { return filepath.Join("/proc", strco
 // pidInOwnNamespace returns the ID that a process has in its own PID namespace.
 func pidInOwnNamespace(pid int) int {
 	status, _ := os.ReadFile(ProcPath(pid, "status"))
-	_, line, _ := strings.Cut(string(status), "\nNSpid:")
-	line, _, _ = strings.Cut(line, "\n")
-	if ids := strings.Fields(line); len(ids) > 0 {
+	if ids := strings.Fields(procField(status, "NSpid")); len(ids) > 0 {
 		if inner, err := strconv.Atoi(ids[len(ids)-1]); err == nil {
 			return inner
 		}

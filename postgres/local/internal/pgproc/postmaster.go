@@ -69,10 +69,8 @@ func findNamespacedPostmaster(dataDir string) int {
 		if !fsutil.SameFile(filepath.Join(filepath.Dir(file), "cwd"), dataDir) {
 			continue
 		}
-		b, _ := os.ReadFile(file)
-		_, line, _ := strings.Cut(string(b), "\nNSpid:")
-		line, _, _ = strings.Cut(line, "\n")
-		if ids := strings.Fields(line); len(ids) > 1 && ids[len(ids)-1] == "1" {
+		status, _ := os.ReadFile(file)
+		if ids := strings.Fields(procField(status, "NSpid")); len(ids) > 1 && ids[len(ids)-1] == "1" {
 			pid, _ := strconv.Atoi(ids[0])
 			return pid
 		}

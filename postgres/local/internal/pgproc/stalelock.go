@@ -65,10 +65,7 @@ func SocketDirs(dataDir, value string) (dirs []string) {
 		if dir == "" || strings.HasPrefix(dir, "@") { // An abstract socket has no directory.
 			continue
 		}
-		if !filepath.IsAbs(dir) {
-			dir = filepath.Join(dataDir, dir)
-		}
-		dirs = append(dirs, dir)
+		dirs = append(dirs, fsutil.Resolve(dataDir, dir))
 	}
 	return dirs
 }

@@ -66,11 +66,8 @@ func retryOnReplayConflict(ctx context.Context, conn *pgconn.PgConn, statement f
 
 func isReplayConflict(err error) bool {
 	const lockNotAvailable, serializationFailure, deadlockDetected = "55P03", "40001", "40P01"
-	var server *pgconn.PgError
-	if !errors.As(err, &server) {
-		return false
-	}
-	return server.Code == lockNotAvailable || server.Code == serializationFailure || server.Code == deadlockDetected
+	code := SQLState(err)
+	return code == lockNotAvailable || code == serializationFailure || code == deadlockDetected
 }
 
 // ReadWithReplayRetry returns the result of the statement that send starts on conn. The error is in the result.

@@ -78,8 +78,7 @@ func (w *Files) PreserveDiverged(ctx context.Context, fork, end wal.Position) (l
 func findMatchingReport(root string, want divergenceReport) (dir string, found divergenceReport, ok bool) {
 	paths, _ := filepath.Glob(filepath.Join(fsutil.GlobEscape(root), "*", "report.json"))
 	for _, path := range paths {
-		data, err := os.ReadFile(path)
-		if err != nil || json.Unmarshal(data, &found) != nil {
+		if fsutil.ReadJSON(path, &found) != nil {
 			continue
 		}
 		if found.SystemID == want.SystemID && found.ForkTimeline == want.ForkTimeline && found.Fork == want.Fork &&

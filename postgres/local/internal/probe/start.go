@@ -44,13 +44,7 @@ func probeStart(ctx context.Context, dryRun DryRunFunc) feature.ProbeResult {
 
 // checkPermissions reports the paths that the server must write and cannot.
 func (p prober) checkPermissions(ctx context.Context, dir *datadir.Dir, c catalogFacts) feature.ProbeResult {
-	var directories []string
-	for name := range strings.SplitSeq(c.SocketDirs, ",") {
-		name = strings.Trim(name, ` "`)
-		if isAbstract := strings.HasPrefix(name, "@"); name != "" && !isAbstract {
-			directories = append(directories, name)
-		}
-	}
+	directories := pgproc.SocketDirs(dir.Path, c.SocketDirs)
 	found, ok := fsutil.RunOrAbandon(ctx, func() []datadir.UnwritablePath { return dir.FindUnwritablePaths(directories, c.LogDir) })
 	switch {
 	case !ok:

@@ -260,13 +260,3 @@ func (r *Runner) RunShell(ctx context.Context, dir, command string, placeholders
 		Env: append(ServerEnv(os.Environ()), "PGDATA="+dir), StallTimeout: r.RemoteStallTimeout})
 	return err
 }
-
-// OptionValue returns the value of the first --name=value in options, or "".
-func OptionValue(options []string, name string) string {
-	for _, o := range options {
-		if value, found := strings.CutPrefix(o, "--"+name+"="); found {
-			return value
-		}
-	}
-	return ""
-}

@@ -44,8 +44,8 @@ func (r *Runner) checkProgram(ctx context.Context, dir, word string) error {
 	if !literalPattern.MatchString(word) {
 		return nil
 	}
-	if strings.Contains(word, "/") && !filepath.IsAbs(word) {
-		word = filepath.Join(dir, word)
+	if strings.Contains(word, "/") {
+		word = fsutil.Resolve(dir, word)
 	}
 	missing := osproc.CheckProgram(word)
 	if missing == nil || filepath.IsAbs(word) {

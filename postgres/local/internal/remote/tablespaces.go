@@ -3,10 +3,9 @@ package remote
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // missingTablespacesSQL lists the tablespaces whose version directory the server cannot find. It needs only the
@@ -19,15 +18,7 @@ const missingTablespacesSQL = `SELECT string_agg(format('tablespace %I (pg_tblsp
 
 // CheckTablespaces returns ErrIncomplete if the source lacks a tablespace, and another error if it cannot be asked.
 func (in *Inspector) CheckTablespaces(ctx context.Context, from postgres.Source) error {
-	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
-	defer cancel()
-	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
-		Params: map[string]string{"statement_timeout": "10000"}})
-	if err != nil {
-		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)
-	}
-	defer pgsql.Close(conn)
-	missing, err := pgsql.QueryText(ctx, conn, missingTablespacesSQL)
+	missing, err := in.client.QuerySource(ctx, from, 10*time.Second, missingTablespacesSQL)
 	if err != nil {
 		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)
 	}

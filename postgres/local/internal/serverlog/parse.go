@@ -3,6 +3,7 @@ package serverlog
 import (
 	"encoding/csv"
 	"encoding/json"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -198,4 +199,15 @@ func (e logEntry) text() string {
 		s = strings.ToValidUTF8(s[:maxSize], "") + "..."
 	}
 	return s
+}
+
+// parseFile parses text from a log file, in the format that the extension of its name indicates.
+func parseFile(name, text string) []logEntry {
+	switch filepath.Ext(name) {
+	case ".csv":
+		return parseCSV(text)
+	case ".json":
+		return parseJSON(text)
+	}
+	return parseStderrLog(text)
 }

@@ -3,7 +3,6 @@ package serverlog
 import (
 	"io"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -32,14 +31,7 @@ func (l *Log) FileSizes() map[string]int64 {
 // LastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
 func (l *Log) LastReceiverError(offsets map[string]int64) string {
 	for _, file := range append(l.collectorFiles(), l.path) {
-		parse := parseStderrLog
-		switch filepath.Ext(file) {
-		case ".csv":
-			parse = parseCSV
-		case ".json":
-			parse = parseJSON
-		}
-		for _, entry := range slices.Backward(parse(readTail(file, offsets[file]))) {
+		for _, entry := range slices.Backward(parseFile(file, readTail(file, offsets[file]))) {
 			if entry.Severity != "" && receiverErrorPattern.MatchString(entry.Message) {
 				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
 				return entry.text()

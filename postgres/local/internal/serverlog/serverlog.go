@@ -70,10 +70,7 @@ func (l *Log) MarkServerStart(role postgres.Role) {
 		_ = os.Truncate(l.path, 0)
 		return fsutil.AppendText(l.path, line)
 	})
-	l.startOffsets = map[string]int64{l.path: fsutil.FileSize(l.path)}
-	for _, file := range l.collectorFiles() {
-		l.startOffsets[file] = fsutil.FileSize(file)
-	}
+	l.startOffsets = l.FileSizes()
 }
 
 // ScanAndRotate searches the new output for events that PostgreSQL does not count, and rotates the log.
@@ -184,14 +181,9 @@ func (l *Log) collectorFiles() []string {
 	}
 	var files []string
 	for line := range strings.Lines(string(b)) {
-		_, file, ok := strings.Cut(strings.TrimSpace(line), " ")
-		if !ok {
-			continue
+		if _, file, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+			files = append(files, fsutil.Resolve(l.dataDir, file))
 		}
-		if !filepath.IsAbs(file) {
-			file = filepath.Join(l.dataDir, file)
-		}
-		files = append(files, file)
 	}
 	return files
 }
@@ -208,14 +200,7 @@ func (l *Log) ExitReason() string {
 	}
 	for _, file := range l.collectorFiles() {
 		text, cut := l.readLastOutput(file)
-		parse := parseStderrLog
-		switch filepath.Ext(file) {
-		case ".csv":
-			parse = parseCSV
-		case ".json":
-			parse = parseJSON
-		}
-		if all := parse(text); len(all) > 0 {
+		if all := parseFile(file, text); len(all) > 0 {
 			return findExitReason(all, cut)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/pg/startblock"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
@@ -15,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
 // postgresqlConfInputs holds the values from which renderConf generates postgresql.conf.
@@ -42,9 +42,7 @@ func (m *Manager) renderConf(f postgresqlConfInputs) string {
 	write("ident_file", f.ident)
 	if len(f.recovery) > 0 {
 		b.WriteString("\n# recovery.conf\n")
-		for _, name := range slices.Sorted(maps.Keys(f.recovery)) {
-			write(name, f.recovery[name])
-		}
+		b.WriteString(pgconf.FormatAutoConf(f.recovery))
 	}
 	if f.startBlock != "" {
 		fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", pgconf.Escape(f.startBlock))
@@ -129,7 +127,7 @@ func (m *Manager) prepareRecoveryParameters(user map[string]string, settings pos
 	}
 	out["primary_conninfo"] = login.String()
 	if up.Slot != "" && settings.UseSlots {
-		if !slots.IsValidName(up.Slot) {
+		if !slotname.Valid(up.Slot) {
 			return nil, fmt.Errorf("invalid slot name %q: use at most 63 characters from a-z, 0-9 and _",
 				up.Slot)
 		}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 )
 
@@ -118,11 +118,7 @@ func (m *Manager) loadSettingsHistory() *settingsHistory {
 		return m.history
 	}
 	m.history = &settingsHistory{}
-	content, err := os.ReadFile(m.settingsHistoryPath())
-	if err == nil {
-		err = json.Unmarshal(content, m.history)
-	}
-	if err != nil {
+	if err := fsutil.ReadJSON(m.settingsHistoryPath(), m.history); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			m.log.Warn("failed to read saved preflight check results; the checks will run again", "file", m.settingsHistoryPath(),
 				"error", err)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -191,7 +192,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 	}
 	var errs []error
 	for _, name := range names {
-		if !w.Wanted[name].Logical() && w.StandbyCluster && IsValidName(name) {
+		if !w.Wanted[name].Logical() && w.StandbyCluster && slotname.Valid(name) {
 			errs = append(errs, os.RemoveAll(m.dir.Join("pg_replslot", name)))
 			m.log.InfoContext(ctx, "dropped replication slot", "slot", name, "type", "logical", "reason",
 				"a standby cluster does not use the slot, and it would retain WAL")
@@ -207,7 +208,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 	}
 	for _, name := range slices.Sorted(maps.Keys(leader)) {
 		slot := leader[name]
-		if !IsValidName(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWALSegment(slot.RestartLSN) {
+		if !slotname.Valid(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWALSegment(slot.RestartLSN) {
 			continue
 		}
 		state, err := ClearSyncedFlag(slot.State)

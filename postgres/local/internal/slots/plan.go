@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/pg/slotname"
@@ -93,7 +92,7 @@ func (v *slotPlanner) plan() []slotStep {
 			}
 		case !wanted:
 			step.action, step.reason = v.planUnwanted(slot)
-		case !IsValidName(name):
+		case !slotname.Valid(name):
 			step.err = errors.New("invalid slot name: use at most 63 characters from a-z, 0-9 and _")
 		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
 			step.action = slotCreate
@@ -206,9 +205,4 @@ func (v *slotPlanner) planLogical(w postgres.DesiredSlot, slot *slotRow) (slotAc
 		return slotAdvance, ""
 	}
 	return slotKeep, ""
-}
-
-// IsValidName reports whether name is a valid replication slot name.
-func IsValidName(name string) bool {
-	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }

@@ -155,7 +155,7 @@ func (m *Manager) NativelySyncedSlots() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, slot := range m.wanted {
-		if m.direct && slot.Logical() && IsValidName(name) {
+		if m.direct && slot.Logical() && slotname.Valid(name) {
 			names = append(names, name)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // CheckUpgrade implements feature.Upgrader.
 func (u *Upgrader) CheckUpgrade(ctx context.Context, target feature.UpgradeTarget) (result feature.UpgradeCheck, err error) {
 	defer fsutil.WrapError(&err, "check upgrade")
-	result.FromMajor = u.programs.Major()
+	result.FromMajor = u.Programs.Major()
 	earlier := u.currentRecord()
 	if earlier.Phase != feature.UpgradeNone && earlier.Phase != feature.UpgradePrepared {
 		result.Blockers = []string{errEarlierUpgrade(earlier).Error()}
@@ -124,7 +124,7 @@ func (u *Upgrader) checkStandbySlots(l layout, p oldClusterInfo, inv serverInven
 	for _, slot := range inv.slots {
 		isFailoverSlot := slot.Synced || l.from < 17 && l.to >= 17 // see logicalReplicationState.restore
 		isInstalled := isFailoverSlot && slices.Contains(p.SyncedSlots, slot.Name)
-		if u.slots.IsDesiredLogicalSlot(slot.Name) && !isInstalled {
+		if u.Slots.IsDesiredLogicalSlot(slot.Name) && !isInstalled {
 			warnings = append(warnings, fmt.Sprintf("this standby gets logical slot %s only after the upgrade, and an earlier "+
 				"failover loses changes for its consumer: wait until pg_replication_slots shows it there", slot.Name))
 		}
@@ -151,7 +151,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 		} else if !slot.Active {
 			warnings = append(warnings, fmt.Sprintf("logical slot %s has no consumer, and the upgrade is rolled back if "+
 				"it has unconfirmed changes: start the consumer, or drop the slot", slot.Name))
-		} else if u.programs.Major() < firstMajorKeepingLogicalState { // see DrainSlots
+		} else if u.Programs.Major() < firstMajorKeepingLogicalState { // see DrainSlots
 			warnings = append(warnings, fmt.Sprintf("this version does not save the position of logical slot %s when it stops, so "+
 				"the upgrade is rolled back if database %s is written to during the cutover: stop the clients that bypass the "+
 				"poolers, and disable its subscriptions", slot.Name, slot.Database))

@@ -23,7 +23,7 @@ func (u *Upgrader) CommitUpgrade(ctx context.Context, id string) (err error) {
 	if err != nil || record.Phase == feature.UpgradeCommitted {
 		return err
 	}
-	if err := cmp.Or(ctx.Err(), u.dir.CheckStopped()); err != nil {
+	if err := cmp.Or(ctx.Err(), u.Dir.CheckStopped()); err != nil {
 		return err
 	}
 	return u.commit(record)
@@ -45,7 +45,7 @@ func (u *Upgrader) UpgradeByClone(ctx context.Context, id string, target feature
 	if err := u.RollBackUpgrade(ctx); err != nil {
 		return err
 	}
-	if err := u.dir.CheckStopped(); err != nil {
+	if err := u.Dir.CheckStopped(); err != nil {
 		return err
 	}
 	record, err := u.newRecord(ctx, id, target)
@@ -61,18 +61,18 @@ func (u *Upgrader) commit(record datadir.UpgradeRecord) error {
 		return err
 	}
 	if record.ByClone {
-		if err := u.dir.WriteMarker(datadir.OutdatedMarker, record.ID); err != nil {
+		if err := u.Dir.WriteMarker(datadir.OutdatedMarker, record.ID); err != nil {
 			return err
 		}
 	} else {
 		if err := installNewCluster(layoutOf(record)); err != nil {
 			return err
 		}
-		if err := u.dir.SaveSystemID(); err != nil {
+		if err := u.Dir.SaveSystemID(); err != nil {
 			return err
 		}
 	}
-	if err := u.programs.SwitchToUpgraded(u.dir, record); err != nil {
+	if err := u.Programs.SwitchToUpgraded(u.Dir, record); err != nil {
 		return err
 	}
 	return u.enterPhase(record, feature.UpgradeCommitted)

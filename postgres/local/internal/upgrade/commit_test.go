@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -71,7 +72,8 @@ func TestInstallResumesAfterEveryStep(t *testing.T) {
 func TestRollBackStopsLeftoverProcesses(t *testing.T) {
 	l, root := linkedStandby(t)
 	log := slog.New(slog.DiscardHandler)
-	u := &Upgrader{dir: &datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}, programs: programs.New(log), log: log}
+	dir := &datadir.Dir{Path: l.data, StateDir: filepath.Join(root, "state")}
+	u := &Upgrader{Core: component.Core{Dir: dir, Programs: programs.New(log), Log: log}}
 	record := datadir.UpgradeRecord{DataDir: l.data, UpgradeState: feature.UpgradeState{ID: "1", FromMajor: 15, ToMajor: 17}}
 	require.NoError(t, u.enterPhase(record, feature.UpgradeLinking))
 	require.NoError(t, moveAndDisableOldCluster(l))

@@ -57,7 +57,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p oldClusterInfo, in
 		return 0, blockers, err
 	}
 
-	old := cluster{dataDir: l.old, binDir: u.programs.BinDir(), major: l.from}
+	old := cluster{dataDir: l.old, binDir: u.Programs.BinDir(), major: l.from}
 	if err := u.copySchema(ctx, s, old, filepath.Join(work, "schema.sql")); err != nil {
 		return 0, []string{fmt.Sprintf("the schema cannot be copied for a dry run: %v", err)}, nil
 	}
@@ -136,18 +136,18 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	if err := u.initdb(ctx, s.oldInfo, c); err != nil {
 		return err
 	}
-	account := u.client.WorkingCredentials(pgclient.Superuser)
-	host, port := u.client.SuperuserAddress()
-	env, remove, err := u.client.CreateToolPassFile(account, host, port)
+	account := u.Client.WorkingCredentials(pgclient.Superuser)
+	host, port := u.Client.SuperuserAddress()
+	env, remove, err := u.Client.CreateToolPassFile(account, host, port)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	env = append(env, pgclient.PGOptionsEnv(u.client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
+	env = append(env, pgclient.PGOptionsEnv(u.Client.SessionSettingsFor(pgclient.Target{Account: pgclient.Superuser})))
 	_, err = u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "pg_dumpall"), Env: env, Args: []string{
 		"--binary-upgrade", "--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-sync", "--no-password",
 		"--lock-wait-timeout=30000", "--role=" + s.oldInfo.InstallUser, "--file=" + dumpFile,
-		"--dbname=" + u.client.ConnInfo(account, host, port, "").With("application_name", "pg_dumpall").String(),
+		"--dbname=" + u.Client.ConnInfo(account, host, port, "").With("application_name", "pg_dumpall").String(),
 	}})
 	if err != nil {
 		return err

@@ -51,7 +51,7 @@ func (state logicalReplicationState) restore(ctx context.Context, s *sandbox, c 
 		for _, slot := range state.slots {
 			// Enable the slot's failover property now. It cannot be set while the slot is in use, and the slot's
 			// consumer may connect to the new primary before the agent does.
-			failover := c.major >= 17 && s.u.slots.IsDesiredLogicalSlot(slot.Name)
+			failover := c.major >= 17 && s.u.Slots.IsDesiredLogicalSlot(slot.Name)
 			if err := slot.create(ctx, connect, failover); err != nil {
 				return fmt.Errorf("create logical slot %s: %w", slot.Name, err)
 			}

@@ -39,13 +39,13 @@ func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []st
 	if args := stanzaUpgradeArgs(server.Archive); args != nil {
 		_, err := backrest.Run(ctx, backrest.Invocation{Path: args[0], Args: args[1:], IsUserManaged: true,
 			Monitor: func(ctx context.Context, terminate context.CancelCauseFunc, group int) {
-				programs.CancelWhenStalled(ctx, terminate, group, "", u.programs.RemoteStallTimeout)
+				programs.CancelWhenStalled(ctx, terminate, group, "", u.Programs.RemoteStallTimeout)
 			}})
 		if err != nil {
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}
 	}
-	statements, omitted, err := postUpgradeStatements(ctx, connect, server.Databases, u.programs.Major())
+	statements, omitted, err := postUpgradeStatements(ctx, connect, server.Databases, u.Programs.Major())
 	warnings = append(warnings, omitted...)
 	if err != nil {
 		return warnings, err

@@ -64,7 +64,7 @@ func (u *Upgrader) queryOldClusterInfo(ctx context.Context) (oldClusterInfo, err
 	}
 	maps.DeleteFunc(p.FileSettings, func(name, _ string) bool { return pgconf.IsRecoveryParameter(name) })
 	if p.ProtectedSettings["wal_level"] == "logical" { // Otherwise a logical slot prevents the start.
-		p.SyncedSlots = u.slots.NativelySyncedSlots()
+		p.SyncedSlots = u.Slots.NativelySyncedSlots()
 	}
 	return p, nil
 }
@@ -73,15 +73,6 @@ func (p oldClusterInfo) save(path string) error {
 	content, _ := json.Marshal(p) // it has only strings and numbers
 	_, err := atomicfile.WriteIfChanged(path, content, 0o600)
 	return err
-}
-
-func loadOldClusterInfo(path string) (oldClusterInfo, error) {
-	var p oldClusterInfo
-	content, err := os.ReadFile(path)
-	if err == nil {
-		err = json.Unmarshal(content, &p)
-	}
-	return p, err
 }
 
 // initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It is not synced to disk.
@@ -95,7 +86,7 @@ func (u *Upgrader) initdb(ctx context.Context, p oldClusterInfo, c cluster) erro
 	} else if c.major >= 18 {
 		args = append(args, "--no-data-checksums")
 	}
-	if u.dir.FileMode()&0o040 != 0 {
+	if u.Dir.FileMode()&0o040 != 0 {
 		args = append(args, "--allow-group-access")
 	}
 	if _, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "initdb"), Args: args}); err != nil {

@@ -24,8 +24,8 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ feature.Upg
 		return record.Result, err
 	}
 	l := layoutOf(record)
-	p, err := loadOldClusterInfo(l.oldClusterInfoFile())
-	if err != nil {
+	var p oldClusterInfo
+	if err := fsutil.ReadJSON(l.oldClusterInfoFile(), &p); err != nil {
 		return record.Result, fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
 	if p.InRecovery {
@@ -50,7 +50,7 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ feature.Upg
 	if err := atomicfile.Remove(filepath.Join(l.old, "standby.signal")); err != nil {
 		return record.Result, err
 	}
-	old := cluster{dataDir: l.old, binDir: u.programs.BinDir(), major: l.from, original: true}
+	old := cluster{dataDir: l.old, binDir: u.Programs.BinDir(), major: l.from, original: true}
 	record.Result, err = u.runLinkUpgrade(ctx, id, l, p, old)
 	if err != nil {
 		return feature.UpgradeResult{}, err
@@ -60,14 +60,14 @@ func (u *Upgrader) UpgradePrimary(ctx context.Context, id string) (_ feature.Upg
 
 // readControlOfStoppedServer returns the pg_control of the data directory, which must be complete and not in use.
 func (u *Upgrader) readControlOfStoppedServer() (datadir.Control, error) {
-	if err := u.dir.CheckStopped(); err != nil {
+	if err := u.Dir.CheckStopped(); err != nil {
 		return datadir.Control{}, err
 	}
-	state, problem, control := u.dir.State()
+	state, problem, control := u.Dir.State()
 	if state != postgres.DataReady {
 		return control, fmt.Errorf("%w: %s", postgres.ErrDataDir, cmp.Or(problem, "it is empty"))
 	}
-	return control, datadir.CheckComplete(u.dir.Path, control)
+	return control, datadir.CheckComplete(u.Dir.Path, control)
 }
 
 // readNextXID returns the next transaction ID in the pg_control file of an old cluster.

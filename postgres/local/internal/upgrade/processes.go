@@ -21,12 +21,12 @@ const pollInterval = 5 * time.Millisecond
 
 // processTagEnv returns the environment variable that marks the processes of this member's upgrades. The servers that
 // pg_upgrade starts leave its process group, and its other children outlive it if the agent is killed.
-func (u *Upgrader) processTagEnv() string { return "PGREGENT_UPGRADE=" + u.dir.Path }
+func (u *Upgrader) processTagEnv() string { return "PGREGENT_UPGRADE=" + u.Dir.Path }
 
 // runTagged runs a program with the processTagEnv.
 func (u *Upgrader) runTagged(ctx context.Context, invocation programs.Invocation) (programs.Output, error) {
 	invocation.Env = append(slices.Clone(invocation.Env), u.processTagEnv())
-	return u.programs.Run(ctx, invocation)
+	return u.Programs.Run(ctx, invocation)
 }
 
 // stopLeftoverProcesses ends the processes that have the processTagEnv. Servers get a fast shutdown, which spares the old

@@ -15,7 +15,7 @@ import (
 
 // findNewPrograms returns the directory of a complete installation of the target version.
 func (u *Upgrader) findNewPrograms(ctx context.Context, target feature.UpgradeTarget) (string, error) {
-	from := u.programs.Major()
+	from := u.Programs.Major()
 	switch {
 	case target.Major <= from:
 		return "", fmt.Errorf("the member already runs PostgreSQL %d: choose a later version than that", from)
@@ -30,7 +30,7 @@ func (u *Upgrader) findNewPrograms(ctx context.Context, target feature.UpgradeTa
 		}
 		return dir, u.checkInstallation(ctx, dir, target.Major)
 	}
-	dir, err := u.programs.FindBinDir(target.Major)
+	dir, err := u.Programs.FindBinDir(target.Major)
 	if err != nil {
 		return "", fmt.Errorf("%w, or name its bin directory with --bin-dir", err)
 	}
@@ -68,7 +68,7 @@ func (u *Upgrader) checkInstallation(ctx context.Context, binDir string, major i
 			return fmt.Errorf("%s does not contain %s: install the server and client programs of PostgreSQL %d", binDir, name, major)
 		}
 	}
-	out, err := u.programs.Run(ctx, programs.Invocation{Program: filepath.Join(binDir, "postgres"), Args: []string{"--version"}})
+	out, err := u.Programs.Run(ctx, programs.Invocation{Program: filepath.Join(binDir, "postgres"), Args: []string{"--version"}})
 	if err != nil {
 		return err
 	}

@@ -14,9 +14,9 @@ type connector func(ctx context.Context, database string) (*pgconn.PgConn, error
 // connectToRunningServer is the connector for the member's running server. An empty name selects the agent's database.
 func (u *Upgrader) connectToRunningServer(ctx context.Context, database string) (*pgconn.PgConn, error) {
 	if database == "" {
-		return u.client.ConnectLocal(ctx, nil)
+		return u.Client.ConnectLocal(ctx, nil)
 	}
-	return u.client.ConnectLocalWithoutFallback(ctx, database, nil)
+	return u.Client.ConnectLocalWithoutFallback(ctx, database, nil)
 }
 
 // withSession calls f with a new session in a database.

@@ -57,7 +57,7 @@ func (u *Upgrader) RelinkStandby(ctx context.Context, id string, stream io.Reade
 	if err := errors.Join(u.stopLeftoverProcesses(ctx), discardNewCluster(l)); err != nil {
 		return err
 	}
-	if err := extractNewCluster(ctx, archive, l, u.dir.FileMode()); err != nil {
+	if err := extractNewCluster(ctx, archive, l, u.Dir.FileMode()); err != nil {
 		return fmt.Errorf("read the upgrade stream from the primary: %w", err)
 	}
 	if _, err := io.Copy(io.Discard, framed); err != nil { // the checksum is at the end
@@ -66,14 +66,14 @@ func (u *Upgrader) RelinkStandby(ctx context.Context, id string, stream io.Reade
 	if err := linkRelations(ctx, l, m.Relations); err != nil {
 		return err
 	}
-	p, err := loadOldClusterInfo(l.oldClusterInfoFile())
-	if err != nil {
+	var p oldClusterInfo
+	if err := fsutil.ReadJSON(l.oldClusterInfoFile(), &p); err != nil {
 		return fmt.Errorf("the preparation of the upgrade is incomplete: %w", err)
 	}
 	if err := u.initializeAsStandby(ctx, l, p, m); err != nil {
 		return err
 	}
-	if err := installSyncedSlots(l, p, m, u.dir.FileMode()); err != nil {
+	if err := installSyncedSlots(l, p, m, u.Dir.FileMode()); err != nil {
 		return err
 	}
 	if err := syncCluster(l.newDir()); err != nil {

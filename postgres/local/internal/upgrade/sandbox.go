@@ -147,16 +147,10 @@ func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgc
 }
 
 // withTemporaryServer runs a temporary server on the cluster c in binary upgrade mode while it calls f. options are
-// added to its command line.
+// added to its command line. The server is shut down cleanly, even if ctx has ended.
 func (s *sandbox) withTemporaryServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
 	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.serverOptions(c), options)
 	connect := func(ctx context.Context, database string) (*pgconn.PgConn, error) { return s.connect(ctx, c, database) }
-	return s.u.withTemporaryServer(ctx, c, args, func() error { return f(connect) })
-}
-
-// withTemporaryServer starts a server of c with the arguments args, calls f when it is up, and shuts it down cleanly,
-// even if ctx has ended.
-func (u *Upgrader) withTemporaryServer(ctx context.Context, c cluster, args []string, f func() error) error {
 	// Remove the postmaster.pid of a killed server, which would be mistaken for that of the server started here.
 	if err := atomicfile.Remove(filepath.Join(c.dataDir, "postmaster.pid")); err != nil {
 		return err
@@ -168,12 +162,12 @@ func (u *Upgrader) withTemporaryServer(ctx context.Context, c cluster, args []st
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		out, exitErr = u.runTagged(serverCtx, programs.Invocation{Program: filepath.Join(c.binDir, "postgres"), Args: args,
+		out, exitErr = s.u.runTagged(serverCtx, programs.Invocation{Program: filepath.Join(c.binDir, "postgres"), Args: args,
 			IsPostmaster: true})
 	}()
 	pid, err := awaitServerStart(ctx, c.dataDir, exited)
 	if err == nil {
-		err = f()
+		err = f(connect)
 	}
 	if pid == 0 {
 		kill()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -58,17 +57,14 @@ func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 			return err
 		}
 		for {
-			text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object(
-					'confirmed', json_object_agg(slot_name, confirmed_flush_lsn),
-					'behind', string_agg(slot_name, ', ') FILTER (WHERE active AND confirmed_flush_lsn < $1))
-				FROM pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL AND NOT temporary`, end)
 			var seen struct {
 				Confirmed map[string]string
 				Behind    string
 			}
-			if err == nil {
-				err = json.Unmarshal([]byte(text), &seen)
-			}
+			err := pgsql.QueryJSON(ctx, conn, &seen, `SELECT json_build_object(
+					'confirmed', json_object_agg(slot_name, confirmed_flush_lsn),
+					'behind', string_agg(slot_name, ', ') FILTER (WHERE active AND confirmed_flush_lsn < $1))
+				FROM pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL AND NOT temporary`, end)
 			if err != nil {
 				return err
 			}

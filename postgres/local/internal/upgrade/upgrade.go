@@ -20,7 +20,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -28,18 +27,11 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
-	"github.com/pgregent/pgregent/postgres/local/internal/slots"
 )
 
 // Upgrader implements feature.Upgrader for one data directory.
 type Upgrader struct {
-	dir      *datadir.Dir
-	programs *programs.Runner
-	client   *pgclient.Client
-	slots    *slots.Manager
-	log      *slog.Logger
+	component.Core
 
 	mu     sync.Mutex
 	record datadir.UpgradeRecord // the content of datadir.UpgradeFile
@@ -49,7 +41,7 @@ type Upgrader struct {
 
 // Attach adds major upgrades to a server. It does no I/O.
 func Attach(c component.Core, f *component.Features) {
-	u := &Upgrader{dir: c.Dir, programs: c.Programs, client: c.Client, slots: c.Slots, log: c.Log, record: c.Upgrade}
+	u := &Upgrader{Core: c, record: c.Upgrade}
 	f.Upgrade = u
 	f.UpgradeState = func() feature.UpgradeState { return u.currentRecord().UpgradeState }
 }
@@ -72,20 +64,20 @@ func (u *Upgrader) enterPhase(record datadir.UpgradeRecord, phase feature.Upgrad
 	var err error
 	if phase == feature.UpgradeNone {
 		record = datadir.UpgradeRecord{}
-		err = u.dir.RemoveMarker(datadir.UpgradeFile)
+		err = u.Dir.RemoveMarker(datadir.UpgradeFile)
 	} else {
 		content, _ := json.Marshal(record) // it has only strings and numbers
-		err = u.dir.WriteMarker(datadir.UpgradeFile, string(content))
+		err = u.Dir.WriteMarker(datadir.UpgradeFile, string(content))
 	}
 	if err != nil {
 		// The write may have replaced the file and failed only to sync it, so read back which phase is on disk.
-		if onDisk, readErr := u.dir.ReadUpgradeRecord(); readErr == nil {
+		if onDisk, readErr := u.Dir.ReadUpgradeRecord(); readErr == nil {
 			u.setRecord(onDisk)
 		}
 		return err
 	}
 	u.setRecord(record)
-	u.log.Info("major upgrade changed phase", "phase", cmp.Or(string(phase), "none"), "id", record.ID)
+	u.Log.Info("major upgrade changed phase", "phase", cmp.Or(string(phase), "none"), "id", record.ID)
 	return nil
 }
 
@@ -108,7 +100,7 @@ func (u *Upgrader) newRecord(ctx context.Context, id string, target feature.Upgr
 		return datadir.UpgradeRecord{}, err
 	}
 	return datadir.UpgradeRecord{
-		UpgradeState: feature.UpgradeState{ID: id, FromMajor: u.programs.Major(), ToMajor: target.Major},
+		UpgradeState: feature.UpgradeState{ID: id, FromMajor: u.Programs.Major(), ToMajor: target.Major},
 		DataDir:      u.realDataDir(),
 		BinDir:       binDir,
 	}, nil
@@ -116,8 +108,8 @@ func (u *Upgrader) newRecord(ctx context.Context, id string, target feature.Upgr
 
 // realDataDir returns the path of the data directory without symbolic links, if it exists.
 func (u *Upgrader) realDataDir() string {
-	if path, err := filepath.EvalSymlinks(u.dir.Path); err == nil {
+	if path, err := filepath.EvalSymlinks(u.Dir.Path); err == nil {
 		return path
 	}
-	return u.dir.Path
+	return u.Dir.Path
 }

@@ -47,7 +47,7 @@ func (r *verificationRun) verifyCommitLog(ctx context.Context) error {
 // verifyCommitSegment verifies count transactions that are in one file.
 func (r *verificationRun) verifyCommitSegment(ctx context.Context, first, count uint32) (damaged bool, _ error) {
 	path := fmt.Sprintf("pg_xact/%04X", first/xactsPerSegment)
-	ours, err := os.ReadFile(r.dir.Join(path))
+	ours, err := os.ReadFile(r.Dir.Join(path))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}

@@ -99,11 +99,11 @@ func (r *verificationRun) confirmPageOutdated(ctx context.Context, rel relation,
 func (r *verificationRun) checkPeerHasLocalHistory(ctx context.Context, p peer) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	control, err := datadir.ReadControl(r.dir.Path)
+	control, err := datadir.ReadControl(r.Dir.Path)
 	if err != nil {
 		return err
 	}
-	info, err := r.remote.Identify(ctx, p.source)
+	info, err := r.Remote.Identify(ctx, p.source)
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ func (r *verificationRun) recordSkipReason(err error) {
 // execute opens the sessions, calls work, and returns the result.
 func (r *verificationRun) execute(ctx context.Context, work func(context.Context) error) postgres.Verification {
 	var err error
-	if r.local, err = r.connect(ctx, postgres.Source{Name: r.cfg.Name}, ""); err != nil {
+	if r.local, err = r.connect(ctx, postgres.Source{Name: r.Name}, ""); err != nil {
 		r.recordSkipReason(err)
 		return r.result
 	}
@@ -94,7 +94,7 @@ func (r *verificationRun) recordInitialState(ctx context.Context) error {
 	if r.isStandby, err = r.local.evalCondition(ctx, "pg_is_in_recovery()"); err != nil {
 		return err
 	}
-	control, err := datadir.ReadControl(r.dir.Path)
+	control, err := datadir.ReadControl(r.Dir.Path)
 	r.result.Horizon = control.Redo
 	r.result.Checksums = control.DataChecksums
 	r.buffer = make([]byte, readSize)

@@ -116,7 +116,7 @@ func (r *verificationRun) scanLocalChunk(ctx context.Context, rel relation, firs
 // without an error.
 func (r *verificationRun) openBlockFile(rel relation, block uint32) (f *os.File, offset int64, err error) {
 	path, offset := rel.locateBlock(block)
-	f, err = os.OpenFile(r.dir.Join(path), os.O_RDWR, 0) // as PostgreSQL does, even to read
+	f, err = os.OpenFile(r.Dir.Join(path), os.O_RDWR, 0) // as PostgreSQL does, even to read
 	if errors.Is(err, fs.ErrNotExist) && block >= segmentPages {
 		return nil, 0, nil
 	}

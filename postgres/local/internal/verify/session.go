@@ -37,9 +37,9 @@ func (v *Verifier) connect(ctx context.Context, to postgres.Source, database str
 		"idle_session_timeout": "0", "default_transaction_isolation": "read committed", "plan_cache_mode": "force_generic_plan"}
 	s := &session{source: to, prepared: map[string]string{}}
 	if to.Host == "" {
-		s.conn, err = v.client.ConnectLocalWithoutFallback(ctx, database, params)
+		s.conn, err = v.Client.ConnectLocalWithoutFallback(ctx, database, params)
 	} else {
-		s.conn, err = v.client.Connect(ctx,
+		s.conn, err = v.Client.Connect(ctx,
 			pgclient.Target{Host: to.Host, Port: to.Port, Account: pgclient.Rewind, Database: database, Params: params})
 	}
 	return s, err

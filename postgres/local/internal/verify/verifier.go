@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -13,10 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/component"
-	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -33,11 +29,7 @@ type verdict struct {
 
 // Verifier runs verifications and remembers the last verdict. It is safe for concurrent use.
 type Verifier struct {
-	cfg    component.Core
-	dir    *datadir.Dir
-	client *pgclient.Client
-	remote *remote.Inspector
-	log    *slog.Logger
+	component.Core
 
 	sem  chan struct{} // semaphore, held during a verification
 	last atomic.Pointer[verdict]
@@ -45,11 +37,11 @@ type Verifier struct {
 
 // New returns a Verifier with the verdict that is saved in the state directory.
 func New(c component.Core) *Verifier {
-	v := &Verifier{cfg: c, dir: c.Dir, client: c.Client, remote: c.Remote, log: c.Log, sem: make(chan struct{}, 1)}
+	v := &Verifier{Core: c, sem: make(chan struct{}, 1)}
 	var saved verdict
-	if text, found := v.dir.ReadMarker(verdictFile); found {
+	if text, found := v.Dir.ReadMarker(verdictFile); found {
 		if err := json.Unmarshal([]byte(text), &saved); err != nil {
-			v.log.Warn("failed to read the result of the last data verification", "error", err)
+			v.Log.Warn("failed to read the result of the last data verification", "error", err)
 		}
 	}
 	v.last.Store(&saved)
@@ -67,7 +59,7 @@ func (v *Verifier) Verify(ctx context.Context, options feature.VerifyOptions) po
 		result, ok := fsutil.RunOrAbandon(ctx, func() postgres.Verification {
 			defer func() { <-v.sem }()
 			r.recordSkipReason(v.saveVerdict(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
-			v.log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
+			v.Log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
 				"damaged_relations", len(r.result.Damage), "incomplete", r.result.Incomplete)
 			return r.result
 		})
@@ -84,7 +76,7 @@ func (v *Verifier) Verify(ctx context.Context, options feature.VerifyOptions) po
 func (v *Verifier) saveVerdict(result postgres.Verification, compared bool) error {
 	last := v.last.Load()
 	if needsPeer := len(last.Damage) > 0 && last.Compared; needsPeer && !compared {
-		return fmt.Errorf("no other member is available to show that the damage on %s is repaired", v.cfg.Name)
+		return fmt.Errorf("no other member is available to show that the damage on %s is repaired", v.Name)
 	}
 	if len(result.Damage) == 0 && result.Incomplete != "" {
 		return nil
@@ -95,14 +87,14 @@ func (v *Verifier) saveVerdict(result postgres.Verification, compared bool) erro
 	if err != nil {
 		return err
 	}
-	return v.dir.WriteMarker(verdictFile, string(text))
+	return v.Dir.WriteMarker(verdictFile, string(text))
 }
 
 // ForgetVerdict discards the verdict after the data has been replaced.
 func (v *Verifier) ForgetVerdict() {
 	v.last.Store(&verdict{})
-	if err := v.dir.RemoveMarker(verdictFile); err != nil {
-		v.log.Warn("failed to remove the result of the last data verification", "error", err)
+	if err := v.Dir.RemoveMarker(verdictFile); err != nil {
+		v.Log.Warn("failed to remove the result of the last data verification", "error", err)
 	}
 }
 
@@ -115,12 +107,12 @@ func (v *Verifier) Problems(role postgres.Role) []problem.Problem {
 	if damage == "" {
 		return nil
 	}
-	reinit := fmt.Sprintf("`pgregent reinit %s %s --force --wait`", v.cfg.Scope, v.cfg.Name)
+	reinit := fmt.Sprintf("`pgregent reinit %s %s --force --wait`", v.Scope, v.Name)
 	if role != postgres.RolePrimary {
 		return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of this member is damaged: " + damage,
 			Remedy: "unless the leader is damaged too, run " + reinit}}
 	}
 	return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of the primary is damaged: " + damage,
 		Remedy: fmt.Sprintf("run `pgregent switchover %s --force` and then %s; if no standby is sound, restore a backup",
-			v.cfg.Scope, reinit)}}
+			v.Scope, reinit)}}
 }
