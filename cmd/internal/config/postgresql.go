@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"os/user"
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
@@ -59,7 +60,7 @@ func buildPostgreSQL(r *configfile.Reader) local.Config {
 		InitdbOptions: postgresProgramArgs(r, "bootstrap.initdb", "initdb"),
 		// As in Patroni, this is the fallback when no pg_hba rules are configured.
 		BootstrapHBA:      append([]string{}, r.List("bootstrap.pg_hba")...),
-		PostBootstrap:     r.Text("bootstrap.post_bootstrap"),
+		PostBootstrap:     cmp.Or(r.Text("bootstrap.post_bootstrap"), r.Text("bootstrap.post_init")),
 		BasebackupOptions: postgresProgramArgs(r, "postgresql.basebackup", "pg_basebackup"),
 		RewindOptions:     postgresProgramArgs(r, "postgresql.rewind", "pg_rewind"),
 		Bootstrap:         bootstrapMethod(r), CopyIdle: r.Seconds("pgregent.timeouts.copy", copyStallTimeout),
@@ -71,9 +72,6 @@ func buildPostgreSQL(r *configfile.Reader) local.Config {
 	}
 	if p.Connect == "" {
 		p.Connect = localconfig.DefaultConnectAddress(p.Listen)
-	}
-	if p.PostBootstrap == "" {
-		p.PostBootstrap = r.Text("bootstrap.post_init")
 	}
 	delete(p.BinNames, "pg_ctl") // pgregent does not run these programs
 	delete(p.BinNames, "pg_controldata")

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -112,10 +113,7 @@ func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 		} else if end > s.Received && s.Received > 0 {
 			lag = fmt.Sprintf("%d B", end-s.Received)
 		}
-		state := string(s.State)
-		if s.ReplicationState != "" {
-			state = s.ReplicationState
-		}
+		state := cmp.Or(s.ReplicationState, string(s.State))
 		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.name, role, state, s.Timeline, lag, s.Reason)
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n",

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -31,14 +30,11 @@ For a cluster that "pgregent init" did not create, pass --url instead.`
 // options holds the command's flags.
 type options struct {
 	cluster clusterOptions
+	proxy   proxy.Config // proxyConfig adds MaxLag
 
-	listen         string
-	readListen     string
-	hold           time.Duration
-	maxLag         string
-	site           string
-	readFallback   bool
-	spreadSessions bool
+	listen     string
+	readListen string
+	maxLag     string
 
 	logJSON bool
 }
@@ -77,14 +73,14 @@ func Command(version string) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token, or - for standard input")
 	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
-	f.DurationVar(&o.hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
+	f.DurationVar(&o.proxy.Hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
 	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
-	f.StringVar(&o.site, "site", "", "prefer the standbys in the site with this `name`")
-	f.BoolVar(&o.readFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")
-	f.BoolVar(&o.spreadSessions, "spread-sessions", false,
+	f.StringVar(&o.proxy.Site, "site", "", "prefer the standbys in the site with this `name`")
+	f.BoolVar(&o.proxy.ReadFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")
+	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,
 		"balance one client's TLS sessions too; its encrypted cancel requests may be lost")
 	f.StringSliceVar(&o.cluster.urls, "url", nil, "`URL` of a member's REST API, instead of a token; may be repeated")
 	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read")
@@ -179,18 +175,13 @@ func (o options) proxyConfig() (proxy.Config, error) {
 	switch {
 	case !ok || maxLag <= 0:
 		return proxy.Config{}, fmt.Errorf("--max-lag is %q, expected a positive size such as 512kB or 16MB", o.maxLag)
-	case o.hold <= 0:
-		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.hold)
+	case o.proxy.Hold <= 0:
+		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.proxy.Hold)
 	case o.listen == "" && o.readListen == "":
 		return proxy.Config{}, errors.New("--listen is empty; set it or --read-listen")
 	}
-	return proxy.Config{
-		Hold:           o.hold,
-		MaxLag:         maxLag,
-		Site:           o.site,
-		ReadFallback:   o.readFallback,
-		SpreadSessions: o.spreadSessions,
-	}, nil
+	o.proxy.MaxLag = maxLag
+	return o.proxy, nil
 }
 
 // listen serves route on address, unless that is empty.

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -185,9 +186,7 @@ func (m *machine) checkEmbeddedDCSCanStart() error {
 // readExternalDCS connects to a cluster's external DCS and returns the cluster's keys.
 func (m *machine) readExternalDCS(ctx context.Context, cluster join.ClusterInfo) (snap dcs.Snapshot, err error) {
 	document := map[string]any{"scope": cluster.Scope, "namespace": cluster.Namespace}
-	for name, section := range cluster.ExternalDCS {
-		document[name] = section
-	}
+	maps.Copy(document, cluster.ExternalDCS)
 	text, err := toYAML(0, document)
 	if err != nil {
 		return snap, err

@@ -1,6 +1,7 @@
 package configfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -96,17 +97,10 @@ func applyDCSURL(tree map[string]any, text string) error {
 	if !ok {
 		return fmt.Errorf("Unknown dcs scheme: %s", scheme)
 	}
-	if port == 0 {
-		port = standard
-	}
-	host := u.Hostname()
-	if host == "" {
-		host = "localhost"
-	}
 	for _, s := range append(DCSSectionNames(), "etcd", "exhibitor", "raft") {
 		delete(tree, s)
 	}
-	address := net.JoinHostPort(host, strconv.Itoa(port))
+	address := net.JoinHostPort(cmp.Or(u.Hostname(), "localhost"), strconv.Itoa(cmp.Or(port, standard)))
 	switch scheme {
 	case "zookeeper":
 		tree[scheme] = map[string]any{"hosts": []any{address}}

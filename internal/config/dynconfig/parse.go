@@ -197,12 +197,9 @@ func (p *dynamicParser) clampTimeouts(d *Dynamic) {
 // unsupportedSettings lists settings that affect safety but are not implemented. A member that sees one runs as a
 // replica but does not acquire the lease, because a leader that ignored the setting would break its guarantee.
 func unsupportedSettings(raw map[string]any) []string {
-	var out []string
-	no := func(key, why string) {
-		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, redactValue([]string{key}, raw[key]), why))
+	if !pyvalue.Truthy(raw["citus"]) {
+		return nil
 	}
-	if pyvalue.Truthy(raw["citus"]) {
-		no("citus", "pgregent does not update Citus metadata after a failover")
-	}
-	return out
+	value := redactValue([]string{"citus"}, raw["citus"])
+	return []string{fmt.Sprintf("citus = %v is not supported yet: pgregent does not update Citus metadata after a failover", value)}
 }

@@ -70,22 +70,16 @@ func parsePermanentSlot(v any) (slot PermanentSlot, ok bool) {
 	if !pyvalue.Truthy(v) {
 		return PermanentSlot{}, true
 	}
-	text := func(key string) string {
-		if !pyvalue.Truthy(m[key]) {
-			return ""
-		}
-		return fmt.Sprint(m[key])
-	}
-	database, plugin, kind := text("database"), text("plugin"), m["type"]
+	database, plugin, kind := slotOption(m, "database"), slotOption(m, "plugin"), m["type"]
 	logical := database != "" && plugin != ""
 	switch {
 	case !isMap:
 		return slot, false
 	case logical && (kind == nil || kind == "logical"):
-		return PermanentSlot{Database: database, Plugin: plugin, ClusterType: text("cluster_type"),
-			ConfirmedRestore: text("confirmed_restore")}, true
+		return PermanentSlot{Database: database, Plugin: plugin, ClusterType: slotOption(m, "cluster_type"),
+			ConfirmedRestore: slotOption(m, "confirmed_restore")}, true
 	}
-	return PermanentSlot{ClusterType: text("cluster_type")}, kind == nil || kind == "physical"
+	return PermanentSlot{ClusterType: slotOption(m, "cluster_type")}, kind == nil || kind == "physical"
 }
 
 // ignoredSlots parses `ignore_slots`.
@@ -97,14 +91,16 @@ func (p *dynamicParser) ignoredSlots() []IgnoredSlotPattern {
 		if !ok {
 			continue // validate reports it
 		}
-		text := func(key string) string {
-			if !pyvalue.Truthy(m[key]) {
-				return ""
-			}
-			return fmt.Sprint(m[key])
-		}
-		out = append(out, IgnoredSlotPattern{Name: text("name"), Type: text("type"), Database: text("database"),
-			Plugin: text("plugin")})
+		out = append(out, IgnoredSlotPattern{Name: slotOption(m, "name"), Type: slotOption(m, "type"), Database: slotOption(m, "database"),
+			Plugin: slotOption(m, "plugin")})
 	}
 	return out
+}
+
+// slotOption returns an option of a slot as a string, or "" if it is missing or false.
+func slotOption(options map[string]any, name string) string {
+	if !pyvalue.Truthy(options[name]) {
+		return ""
+	}
+	return fmt.Sprint(options[name])
 }

@@ -62,26 +62,17 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 
 // ForStandbyCluster merges the recovery settings of standby_cluster over a member's own settings.
 func ForStandbyCluster(s postgres.Settings, r dynconfig.StandbyCluster) postgres.Settings {
-	with := func(base map[string]string, name, value string) map[string]string {
-		if value == "" {
-			return base
-		}
-		if base = maps.Clone(base); base == nil {
-			base = map[string]string{}
-		}
-		base[name] = value
-		return base
+	if r.RestoreCommand != "" {
+		s.RecoveryConf = withEntry(s.RecoveryConf, "restore_command", r.RestoreCommand)
 	}
-	s.RecoveryConf = with(s.RecoveryConf, "restore_command", r.RestoreCommand)
-	s.RecoveryConf = with(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
+	if r.ArchiveCleanupCommand != "" {
+		s.RecoveryConf = withEntry(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
+	}
 	s.FollowArchive = r.Host == "" && r.RestoreCommand != ""
 	if r.MinApplyDelay != "" {
 		standbyLeader := s.Roles[cluster.RoleStandbyLeader]
-		standbyLeader.RecoveryConf = with(nil, "recovery_min_apply_delay", r.MinApplyDelay)
-		if s.Roles = maps.Clone(s.Roles); s.Roles == nil {
-			s.Roles = map[string]postgres.RoleSettings{}
-		}
-		s.Roles[cluster.RoleStandbyLeader] = standbyLeader
+		standbyLeader.RecoveryConf = map[string]string{"recovery_min_apply_delay": r.MinApplyDelay}
+		s.Roles = withEntry(s.Roles, cluster.RoleStandbyLeader, standbyLeader)
 	}
 	return s
 }
@@ -184,8 +175,6 @@ func toStringList(v any) []string {
 // formatParameterValue formats a value for postgresql.conf.
 func formatParameterValue(v any) string {
 	switch v := v.(type) {
-	case string:
-		return v
 	case bool:
 		if v {
 			return "on"
@@ -195,7 +184,6 @@ func formatParameterValue(v any) string {
 		if v == float64(int64(v)) {
 			return fmt.Sprint(int64(v))
 		}
-		return fmt.Sprint(v)
 	case nil:
 		return ""
 	}

@@ -1,6 +1,7 @@
 package pgsettings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -299,10 +300,7 @@ func parseQuantity(text, own string) (float64, bool) {
 			return 0, false
 		}
 	}
-	unit := strings.TrimSpace(text[len(digits):])
-	if unit == "" {
-		unit = own
-	}
+	unit := cmp.Or(strings.TrimSpace(text[len(digits):]), own)
 	scale, ok := unitScale(unit)
 	return n * scale, ok
 }
