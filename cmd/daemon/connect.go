@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -102,10 +103,8 @@ func (s *connectingStore) run(ctx context.Context, open openFunc, log *slog.Logg
 			}
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, backoff) != nil {
 			return
-		case <-time.After(backoff):
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
@@ -71,10 +72,8 @@ func (o Options) runLeaseRelease(ctx context.Context, path string, environ []str
 				time.Now().Format(time.RFC3339), ended.Epoch)
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

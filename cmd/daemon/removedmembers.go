@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // streamCheckInterval is how long a stream can outlive the membership of the witness that reads it.
@@ -42,13 +43,9 @@ func memberIdentityOf(r *http.Request) (id pki.Identity, ok bool) {
 }
 
 func cancelOnRevocation(ctx context.Context, cancel context.CancelFunc, revocations *embedded.Revocations, caller pki.Identity) {
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(streamCheckInterval):
-			if revocations.IsRevoked(caller) {
-				cancel()
-			}
+	for osproc.Sleep(ctx, streamCheckInterval) == nil {
+		if revocations.IsRevoked(caller) {
+			cancel()
 		}
 	}
 }

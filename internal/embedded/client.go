@@ -11,13 +11,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -162,10 +164,8 @@ func (c *Client) RemoveMemberIf(ctx context.Context, name string, check func() e
 		if err == nil || errors.Is(err, rpctypes.ErrMemberNotFound) {
 			break
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, changeBackoff) != nil {
 			return fmt.Errorf("remove %s from the embedded etcd: %w", name, err)
-		case <-time.After(changeBackoff):
 		}
 	}
 	_, _ = other.Delete(ctx, WitnessPrefix+target.Name) // a later member of that name corrects the key itself

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -71,10 +72,7 @@ func KeepEndpointsUpdated(ctx context.Context, c Config, store *etcd.Store, log 
 // AwaitServing waits until the local member serves linearizable reads, or ctx is done.
 func AwaitServing(ctx context.Context, c Config) {
 	for ctx.Err() == nil && !servesLocally(ctx, c) {
-		select {
-		case <-ctx.Done():
-		case <-time.After(changeBackoff):
-		}
+		_ = osproc.Sleep(ctx, changeBackoff)
 	}
 }
 

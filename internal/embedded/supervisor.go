@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -121,10 +122,8 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		if strings.Contains(err.Error(), lostLogPanic) {
 			s.replaceRolledBackMember(ctx)
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, backoff) != nil {
 			return nil
-		case <-time.After(backoff):
 		}
 		backoff = min(2*backoff, maxRestartBackoff)
 	}

@@ -14,6 +14,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -97,7 +99,7 @@ func (c *client) run(ctx context.Context, server string, operation map[string]an
 			}
 			c.log.Warn("failed to read the status of a Barman operation; will retry", "id", created.ID, "error", err)
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
+		if err := osproc.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
@@ -117,7 +119,7 @@ func (c *client) awaitAvailable(ctx context.Context) error {
 		if attempt >= c.maxRetries {
 			return fmt.Errorf("pg-backup-api is unavailable: %w", err)
 		}
-		if err := sleep(ctx, c.retryWait); err != nil {
+		if err := osproc.Sleep(ctx, c.retryWait); err != nil {
 			return err
 		}
 	}
@@ -155,13 +157,4 @@ func (c *client) call(ctx context.Context, method, path string, body map[string]
 		return fmt.Errorf("%s %s: %w", method, path, err)
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
@@ -55,10 +56,8 @@ func (a *app) runRepeatedly(ctx context.Context, w watchOptions, clear bool, f f
 		if err := f(); err != nil || every <= 0 {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, max(every-time.Since(began), 0)) != nil {
 			return nil
-		case <-time.After(max(every-time.Since(began), 0)):
 		}
 	}
 }

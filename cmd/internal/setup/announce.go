@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -69,10 +70,8 @@ func Announce(ctx context.Context, env Env, c *config.Config, a Announcement) er
 		if reason == nil || ctx.Err() == nil {
 			reason = err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, min(max(time.Since(started)/50, minPollInterval), maxPollInterval)) != nil {
 			return reason
-		case <-time.After(min(max(time.Since(started)/50, minPollInterval), maxPollInterval)):
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -104,10 +105,8 @@ func acquireJoinLock(ctx context.Context, client *embedded.Client) (*concurrency
 		if !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
 			return nil, err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, joinBackoff) != nil {
 			return nil, errors.New("another member is joining")
-		case <-time.After(joinBackoff):
 		}
 	}
 }
@@ -158,10 +157,8 @@ func addLearner(ctx context.Context, client *embedded.Client, peerURL string) er
 		if err == nil || errors.Is(err, rpctypes.ErrPeerURLExist) { // an earlier attempt may have succeeded late
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, joinBackoff) != nil {
 			return err
-		case <-time.After(joinBackoff):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -64,10 +65,8 @@ func (m *member) maintain(ctx context.Context) {
 		case !m.isRaftLeader():
 			interval = followerMaintenanceInterval
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, interval) != nil {
 			return
-		case <-time.After(interval):
 		}
 	}
 }
