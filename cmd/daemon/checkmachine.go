@@ -57,15 +57,9 @@ func (m *localFilesCheck) addWarning(setting string, err error) {
 	m.warnings = append(m.warnings, fmt.Sprintf("%s cannot be checked: %v", setting, err))
 }
 
-// bootstrapPostgreSQLSection returns the postgresql section of bootstrap.dcs.
-func (m *localFilesCheck) bootstrapPostgreSQLSection() map[string]any {
-	section, _ := m.config.BootstrapDCS["postgresql"].(map[string]any)
-	return section
-}
-
 func (m *localFilesCheck) checkPrograms(ctx context.Context) {
 	var names []string
-	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.bootstrapPostgreSQLSection()} {
+	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.config.Settings.Mapping("bootstrap.dcs.postgresql")} {
 		for _, section := range dynconfig.ParameterSectionNames() {
 			parameters, _ := pg[section].(map[string]any)
 			names = append(names, slices.Sorted(maps.Keys(parameters))...)
@@ -91,7 +85,7 @@ func (m *localFilesCheck) checkPrograms(ctx context.Context) {
 func (m *localFilesCheck) checkClientTLSFiles() {
 	check := func(section string, names ...string) {
 		for _, name := range names {
-			m.checkFile(section+"."+name, configfile.Section(m.config.Section(section)).Text(name))
+			m.checkFile(section+"."+name, m.config.Settings.Text(section+"."+name))
 		}
 	}
 	check("restapi", "certfile", "keyfile", "cafile")
@@ -101,10 +95,10 @@ func (m *localFilesCheck) checkClientTLSFiles() {
 	}
 	for _, account := range []string{"superuser", "replication", "rewind"} {
 		for _, name := range []string{"sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir"} {
-			setting := "authentication." + account + "." + name
-			path := configfile.Section(m.config.Section("postgresql")).Text(setting)
+			setting := "postgresql.authentication." + account + "." + name
+			path := m.config.Settings.Text(setting)
 			if name != "sslrootcert" || path != "system" { // libpq's name for the system's certificates
-				m.checkFile("postgresql."+setting, path)
+				m.checkFile(setting, path)
 			}
 		}
 	}
@@ -117,7 +111,7 @@ func (m *localFilesCheck) checkClientTLSFiles() {
 // may not exist yet.
 func (m *localFilesCheck) checkPostgresCertificates() {
 	parameters := configfile.Section{}
-	for _, pg := range []map[string]any{m.bootstrapPostgreSQLSection(), m.config.Section("postgresql")} {
+	for _, pg := range []map[string]any{m.config.Settings.Mapping("bootstrap.dcs.postgresql"), m.config.Section("postgresql")} {
 		section, _ := pg["parameters"].(map[string]any)
 		maps.Copy(parameters, section)
 	}

@@ -18,18 +18,9 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// openConsul opens the Consul backend. If c describes a member and sets register_service, the store also maintains the
-// member's entry in Consul's service catalog.
-func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
-	k, err := consulConfig(c.Section("consul"))
-	if err != nil {
-		return nil, err
-	}
-	return openConsulWithConfig(ctx, c, k, prefix, log)
-}
-
-// openConsulWithConfig is like openConsul, but connects with k instead of the settings in c.
-func openConsulWithConfig(ctx context.Context, c *config.Config, k consul.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
+// openConsul opens the Consul backend that k describes. If c describes a member and sets register_service, the store also
+// maintains the member's entry in Consul's service catalog.
+func openConsul(ctx context.Context, c *config.Config, k consul.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
 	section := c.Section("consul")
 	k.Prefix, k.Logger, k.SessionName = prefix, log, c.Scope+"-"+c.Name
 	store, err := consul.Open(ctx, k)

@@ -34,7 +34,6 @@ import (
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres/local"
 	"github.com/pgregent/pgregent/postgres/local/prewarm"
 	"github.com/pgregent/pgregent/postgres/local/probe"
@@ -180,9 +179,7 @@ func (d *daemon) run(ctx context.Context) error {
 		return err
 	}
 	c.PostgreSQL.Log = d.log
-	d.store = startConnectingStore(func(ctx context.Context) (*dcsclient.Client, error) {
-		return d.options.openStore(ctx, c, true, d.log)
-	}, d.log)
+	d.store = startConnectingStore(d.storeOpener(d.storeSettings), d.log)
 	defer func() { _ = d.store.Close() }()
 	if d.etcd != nil {
 		d.store.serverProblems = d.etcd.Problems
@@ -211,7 +208,7 @@ func (d *daemon) run(ctx context.Context) error {
 		pause = c.Poolers.Pause
 	}
 	node, err := ha.New(ha.Config{
-		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.RestAPI.URL(), ProxyURL: postgresProxyURL(c), Store: d.store,
+		Name: c.Name, Scope: c.Scope, Site: c.Site, APIURL: c.APIURL(), ProxyURL: postgresProxyURL(c), Store: d.store,
 		Postgres:     d.postgres,
 		GuardProgram: guardCommand(c), Fence: d.withLeaseReleaseCommand(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   peers,
@@ -252,7 +249,7 @@ func (d *daemon) run(ctx context.Context) error {
 	context.AfterFunc(ctx, func() { osproc.NotifySystemd("STOPPING=1") })
 	defer d.startSpanExport(ctx, node)()
 	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
-		c.RestAPI.URL())
+		c.APIURL())
 	return node.Run(ctx)
 }
 

@@ -27,7 +27,7 @@ type initRepositoryFlags struct {
 func (r *initRepositoryFlags) add(f *pflag.FlagSet) {
 	f.StringVar(&r.backup, "backup", "", "back up to this `repository`: a shared directory, or a URL like s3://BUCKET/PREFIX")
 	f.StringVar(&r.restore, "restore", "", "restore the cluster in this `repository`, after all of its members are lost")
-	r.access.Add(f, "")
+	r.access.Add(f)
 	r.policy.Add(f, "backup-")
 	r.parseTarget = ctl.AddRecoveryTargetFlags(f)
 	f.BoolVar(&r.originalIsGone, "original-is-gone", false, "let the restored cluster write to the repository")

@@ -60,7 +60,10 @@ func loadKubeconfig(k *kubernetes.Config, context string) error {
 	context = cmp.Or(context, f.Current)
 	for _, c := range f.Contexts {
 		if c.Name == context {
-			return f.configure(k, filepath.Dir(file), c.Context.Cluster, c.Context.User)
+			if err := f.configure(k, filepath.Dir(file), c.Context.Cluster, c.Context.User); err != nil {
+				return fmt.Errorf("%w: %w", errKubeconfig, err)
+			}
+			return nil
 		}
 	}
 	return fmt.Errorf("%w: %s has no context %q (set kubernetes.context)", errKubeconfig, file, context)
@@ -85,7 +88,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 		}
 	}
 	if len(k.Addresses) == 0 {
-		return fmt.Errorf("%w: cluster %q is not defined", errKubeconfig, cluster)
+		return fmt.Errorf("cluster %q is not defined", cluster)
 	}
 	for _, u := range f.Users {
 		if u.Name != user {
@@ -106,7 +109,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 		if len(cert) > 0 {
 			pair, err := tls.X509KeyPair(cert, key)
 			if err != nil {
-				return fmt.Errorf("%w: client certificate of user %q: %w", errKubeconfig, user, err)
+				return fmt.Errorf("client certificate of user %q: %w", user, err)
 			}
 			t.Certificates = []tls.Certificate{pair}
 		}
@@ -118,11 +121,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 // dataOrFile returns data decoded from base64, or else the contents of file. It returns nil if both are empty.
 func dataOrFile(dir, file, data string) ([]byte, error) {
 	if data != "" {
-		text, err := base64.StdEncoding.DecodeString(data)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", errKubeconfig, err)
-		}
-		return text, nil
+		return base64.StdEncoding.DecodeString(data)
 	}
 	if file == "" {
 		return nil, nil
@@ -130,9 +129,5 @@ func dataOrFile(dir, file, data string) ([]byte, error) {
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(dir, file)
 	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errKubeconfig, err)
-	}
-	return text, nil
+	return os.ReadFile(file)
 }

@@ -99,7 +99,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 			demo.Command(env.AdminConfig),
 			hideCommand(newLocalMemberCommand(releaseCommandName, "Release the lease of an agent that was killed", o.runLeaseRelease)),
 		)
-		root.AddCommand(ctl.Commands(env, false)...)
+		root.AddCommand(ctl.Commands(env)...)
 		root.AddCommand(packagingCommands(root)...)
 		root.Version = o.version()
 		organizeHelp(root)

@@ -113,7 +113,7 @@ func (o Options) runAsPatroni(c *cobra.Command, p patroniFlags, args []string) e
 		return ctl.FlagError(c, errors.New("use only one of --validate-config, --generate-config and --generate-sample-config"))
 	case generates:
 		return generateConfig(ctx, p, path, environ, out)
-	case path == "" && os.Getenv("PATRONI_CONFIGURATION") == "" && os.Getenv("PATRONI_NAME") == "":
+	case path == "" && !isConfiguredByEnv():
 		return errors.New("no configuration: pass a file or a directory, or set PATRONI_CONFIGURATION")
 	case p.validate:
 		return o.validateAsPatroni(c, p, path, environ)

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"os"
 	"strings"
 
@@ -14,10 +13,8 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/cmd/internal/setup"
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
@@ -25,11 +22,9 @@ import (
 
 func (o Options) setupEnv(out io.Writer) setup.Env {
 	return setup.Env{
-		Out:          out,
-		IsOutPrivate: isPrivateTerminal(out),
-		OpenDCS: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
-			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
-		},
+		Out:            out,
+		IsOutPrivate:   isPrivateTerminal(out),
+		OpenDCS:        o.openClientStore,
 		CustomSections: o.extensionSections(),
 	}
 }

@@ -36,12 +36,24 @@ func (o Options) openClientStore(ctx context.Context, c *config.Config) (dcs.Sto
 // openStore opens the configured DCS at the cluster's prefix, /<namespace>/<scope>. member is set for a daemon, which
 // needs a complete member configuration, and unset for other commands.
 func (o Options) openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcsclient.Client, error) {
-	prefix := newEnv(c, log).Prefix
+	settings, err := reloadableStoreSettings(c, c)
+	if err != nil {
+		return nil, err
+	}
+	return o.openStoreWithSettings(ctx, c, settings, member, log)
+}
+
+// openStoreWithSettings is like openStore, but connects with a result of reloadableStoreSettings.
+func (o Options) openStoreWithSettings(ctx context.Context, c *config.Config, settings any, member bool,
+	log *slog.Logger) (*dcsclient.Client, error) {
+	prefix := c.DCSPrefix()
 	var store dcs.Store
 	var err error
-	switch name := c.DCSSectionName(); name {
+	switch c.DCSSectionName() {
 	case "etcd3":
-		store, err = etcdsection.OpenExternal(ctx, c.Section(name), prefix, log)
+		e := settings.(etcd.Config)
+		e.Prefix, e.Logger = prefix, log
+		store, err = etcd.Open(ctx, e)
 	case configfile.EmbeddedSection:
 		if member {
 			err = embedded.CheckMembership(ctx, *c.Embedded)
@@ -50,7 +62,7 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 			store, err = embedded.OpenStore(ctx, *c.Embedded, log)
 		}
 	case "consul":
-		store, err = openConsul(ctx, c, prefix, log)
+		store, err = openConsul(ctx, c, settings.(consul.Config), prefix, log)
 	case "zookeeper":
 		store, err = openZooKeeper(ctx, c, prefix, log)
 	case "kubernetes":
@@ -113,22 +125,9 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	return nil
 }
 
-// storeOpener returns the function that opens the cluster's prefix with a result of reloadableStoreSettings.
+// storeOpener returns the function that opens the member's DCS with a result of reloadableStoreSettings.
 func (d *daemon) storeOpener(settings any) openFunc {
-	prefix := newEnv(d.config, d.log).Prefix
 	return func(ctx context.Context) (*dcsclient.Client, error) {
-		var store dcs.Store
-		var err error
-		switch s := settings.(type) {
-		case etcd.Config:
-			s.Prefix, s.Logger = prefix, d.log
-			store, err = etcd.Open(ctx, s)
-		case consul.Config:
-			store, err = openConsulWithConfig(ctx, d.config, s, prefix, d.log)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", d.config.DCSSectionName(), err)
-		}
-		return dcsclient.New(store, nil), nil
+		return d.options.openStoreWithSettings(ctx, d.config, settings, true, d.log)
 	}
 }

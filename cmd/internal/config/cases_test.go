@@ -85,7 +85,7 @@ func TestAddressesWithoutBrackets(t *testing.T) {
 			"PATRONI_RESTAPI_CONNECT_ADDRESS="+host+":8008")
 		require.NoError(t, err)
 		require.Equal(t, "[fd00::5]:5432", c.PostgreSQL.Connect)
-		require.Equal(t, "https://[fd00::5]:8008/patroni", c.RestAPI.URL())
+		require.Equal(t, "https://[fd00::5]:8008/patroni", c.APIURL())
 		require.Equal(t, "[::]:8008", c.RestAPI.Listen)
 	}
 }

@@ -66,7 +66,7 @@ func TestPatroniFile(t *testing.T) {
 	c, warnings, err := load(t, full)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
-	require.Equal(t, "https://10.0.0.1:8008/patroni", c.RestAPI.URL())
+	require.Equal(t, "https://10.0.0.1:8008/patroni", c.APIURL())
 	require.Equal(t, []string{"encoding=UTF8", "data-checksums", "locale=C"}, c.PostgreSQL.InitdbOptions)
 	require.Equal(t, "on", c.LocalSettings.Parameters["logging_collector"])
 	require.Equal(t, "4096", c.LocalSettings.Parameters["max_wal_size"])

@@ -21,9 +21,6 @@ type RestAPI struct {
 	AuditLog          string // a file or "stderr"; empty disables the audit log
 }
 
-// URL returns the api_url that the member publishes.
-func (r RestAPI) URL() string { return configfile.FormatAPIURL(r.ConnectAddress, r.CertFile != "") }
-
 // ServerOptions returns the server options, including https_extra_headers if TLS is enabled.
 func (r RestAPI) ServerOptions() rest.Options {
 	o := r.Options

@@ -52,7 +52,7 @@ func TestRestAPI(t *testing.T) {
 	}, c.RestAPI.ServerOptions())
 	require.Equal(t, rest.TLSOptions{CertFile: "/c", KeyPassword: "secret", CAFile: "/ca",
 		VerifyClient: "optional", Ciphers: "HIGH"}, c.RestAPI.TLSOptions)
-	require.Equal(t, "https://127.0.0.1:8008/patroni", c.RestAPI.URL())
+	require.Equal(t, "https://127.0.0.1:8008/patroni", c.APIURL())
 	require.Equal(t, "stderr", c.RestAPI.AuditLog)
 
 	c, warnings, err = load(t, api("  https_extra_headers: {X-B: c}\n"), "PATRONI_RESTAPI_USERNAME=u",

@@ -16,7 +16,7 @@ import (
 
 // backupCommand returns the command that groups the operations on backups. patronictl has no equivalent.
 func (a *app) backupCommand() *cobra.Command {
-	c := commandGroup("backup", "Enable, list, take, test and expire backups",
+	return commandGroup("backup", "Enable, list, take, test and expire backups",
 		a.withOutcomeReporting(a.backupEnableCommand()),
 		a.withJSONFormatFlag(a.backupSubcommand("list", "Show what can be restored, the backups and the last restore test", (*session).listBackups)),
 		a.withOutcomeReporting(a.backupRunCommand()),
@@ -25,9 +25,6 @@ func (a *app) backupCommand() *cobra.Command {
 		a.withOutcomeReporting(a.backupSetCommand()),
 		a.withJSONFormatFlag(a.backupSubcommand("key", "Print the key that encrypts the repository", (*session).printBackupKey)),
 		a.withOutcomeReporting(a.backupDisableCommand()))
-	c.SetFlagErrorFunc(FlagError)
-	markUsageErrors([]*cobra.Command{c})
-	return c
 }
 
 // backupSubcommand returns a command without arguments. Its error has a member's message without the status code.
@@ -59,9 +56,7 @@ func (a *app) reviewBackupPlan(plan admin.Plan, o actionOptions, question string
 			a.printLine("  - %s", step)
 		}
 	}
-	for _, warning := range plan.Warnings {
-		a.printPlanWarning(warning)
-	}
+	a.printPlanWarnings(plan.Warnings)
 	if o.mayPrompt() && question != "" {
 		err = a.confirmOrAbort(question, "aborted; nothing was changed")
 	}
@@ -96,7 +91,7 @@ files were deleted. REPOSITORY may then be omitted.`
 		return err
 	}
 	f := c.Flags()
-	repository.Add(f, "")
+	repository.Add(f)
 	policy.Add(f, "")
 	f.BoolVar(&o.OriginalIsGone, "original-is-gone", false, "let a cluster that was restored from the repository write to it")
 	f.BoolVar(&o.AllowDegraded, "allow-degraded", false, "allow the restart of the only synchronous standby")

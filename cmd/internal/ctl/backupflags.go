@@ -23,18 +23,16 @@ type RepositoryFlags struct {
 	// NoEncryption reports that the repository has no key.
 	NoEncryption bool
 
-	prefix               string
 	options              []string
 	optionsFile, keyFile string
 }
 
-// Add adds the flags to f. prefix, such as "backup-", precedes their names.
-func (r *RepositoryFlags) Add(f *pflag.FlagSet, prefix string) {
-	r.prefix = prefix
-	f.StringArrayVar(&r.options, prefix+"option", nil, "repository option as `NAME=VALUE`, such as s3-region=eu-west-1; may be repeated")
-	f.StringVar(&r.optionsFile, prefix+"options-file", "", "`file` with one repository option per line, for secrets such as s3-key-secret")
-	f.StringVar(&r.keyFile, prefix+"key-file", "", "`file` with the key that encrypts the repository")
-	f.BoolVar(&r.NoEncryption, prefix+"no-encryption", false, "do not encrypt the repository")
+// Add adds the flags to f.
+func (r *RepositoryFlags) Add(f *pflag.FlagSet) {
+	f.StringArrayVar(&r.options, "option", nil, "repository option as `NAME=VALUE`, such as s3-region=eu-west-1; may be repeated")
+	f.StringVar(&r.optionsFile, "options-file", "", "`file` with one repository option per line, for secrets such as s3-key-secret")
+	f.StringVar(&r.keyFile, "key-file", "", "`file` with the key that encrypts the repository")
+	f.BoolVar(&r.NoEncryption, "no-encryption", false, "do not encrypt the repository")
 }
 
 // Given reports whether any of the flags is set.
@@ -59,9 +57,9 @@ func (r *RepositoryFlags) Location(url string, environ []string) (at backup.Loca
 		name, value, ok := strings.Cut(option, "=")
 		switch {
 		case !ok || name == "":
-			return at, usageError{fmt.Errorf("--%soption expects NAME=VALUE", r.prefix)}
+			return at, usageError{errors.New("--option expects NAME=VALUE")}
 		case value != "" && isSecretRepositoryOption(name, value):
-			return at, usageError{fmt.Errorf("other users can read a command line, so put %s into the file of --%soptions-file", name, r.prefix)}
+			return at, usageError{fmt.Errorf("other users can read a command line, so put %s into the file of --options-file", name)}
 		}
 		at.Options[name] = value
 	}
@@ -83,15 +81,15 @@ func (r *RepositoryFlags) readKey() (string, error) {
 		return "", nil
 	}
 	if r.NoEncryption {
-		return "", usageError{fmt.Errorf("--%skey-file and --%[1]sno-encryption exclude each other", r.prefix)}
+		return "", usageError{errors.New("--key-file and --no-encryption exclude each other")}
 	}
 	text, err := os.ReadFile(r.keyFile)
 	if err != nil {
-		return "", fmt.Errorf("--%skey-file: %w", r.prefix, err)
+		return "", fmt.Errorf("--key-file: %w", err)
 	}
 	key := strings.TrimSpace(string(text))
 	if key == "" || strings.Contains(key, "\n") {
-		return "", fmt.Errorf("--%skey-file: %s must contain the key on one line", r.prefix, r.keyFile)
+		return "", fmt.Errorf("--key-file: %s must contain the key on one line", r.keyFile)
 	}
 	return key, nil
 }
@@ -102,7 +100,7 @@ func (r *RepositoryFlags) readOptionsFile(options map[string]string) error {
 	}
 	text, err := os.ReadFile(r.optionsFile)
 	if err != nil {
-		return fmt.Errorf("--%soptions-file: %w", r.prefix, err)
+		return fmt.Errorf("--options-file: %w", err)
 	}
 	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
@@ -110,7 +108,7 @@ func (r *RepositoryFlags) readOptionsFile(options map[string]string) error {
 		}
 		name, value, ok := strings.Cut(line, "=")
 		if !ok { // The line may be a secret, so it is not quoted.
-			return fmt.Errorf("--%soptions-file: line %d of %s is not NAME=VALUE", r.prefix, i+1, r.optionsFile)
+			return fmt.Errorf("--options-file: line %d of %s is not NAME=VALUE", i+1, r.optionsFile)
 		}
 		options[strings.TrimSpace(name)] = strings.TrimSpace(value)
 	}

@@ -17,7 +17,7 @@ func TestRepositoryFlags(t *testing.T) {
 	options := func(url string, args ...string) (map[string]string, error) {
 		var flags RepositoryFlags
 		set := pflag.NewFlagSet("", pflag.ContinueOnError)
-		flags.Add(set, "")
+		flags.Add(set)
 		require.NoError(t, set.Parse(args))
 		at, err := flags.Location(url, environ)
 		return at.Options, err

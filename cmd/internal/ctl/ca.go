@@ -45,9 +45,9 @@ Before ca switch, give pki/ca.crt to all clients, and restart those that read it
 	for _, step := range caRotationSteps {
 		commands = append(commands, a.withOutcomeReporting(&cobra.Command{
 			Use: string(step.step) + " FILE", Short: step.short, Args: cobra.ExactArgs(1),
-			RunE: func(c *cobra.Command, args []string) error {
-				return a.runCARotationStep(c.Context(), step, args[0])
-			},
+			RunE: a.runOnLocalMember(func(ctx context.Context, m *embeddeddcs.Member, args []string) error {
+				return a.runCARotationStep(ctx, m, step, args[0])
+			}),
 		}))
 	}
 	c := commandGroup("ca", "Replace the cluster's certificate authority and all certificates", commands...)
@@ -73,13 +73,9 @@ func (a *app) createCA(ctx context.Context, dir string) error {
 	return err
 }
 
-func (a *app) runCARotationStep(ctx context.Context, step caRotationStep, file string) error {
-	m, err := a.openLocalMember()
-	if err != nil {
-		return err
-	}
+func (a *app) runCARotationStep(ctx context.Context, m *embeddeddcs.Member, step caRotationStep, file string) error {
 	a.outcome.Cluster = m.Cluster()
-	if err := m.ApplyCAStep(ctx, step.step, file, embeddeddcs.CAStepOptions{Progress: a.printProgressMessage}); err != nil {
+	if err := m.ApplyCAStep(ctx, step.step, file, a.printProgressMessage); err != nil {
 		return err
 	}
 	// A session adds the leader to the JSON output. The step has succeeded even if the DCS cannot be read now.

@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -113,10 +112,7 @@ func unknownCheckResult(err error) health.CheckResult {
 func (k *checkCommand) print(result health.CheckResult) error {
 	var err error
 	if k.format == "json" {
-		encoder := json.NewEncoder(k.app.Out)
-		encoder.SetEscapeHTML(false)
-		encoder.SetIndent("", "  ")
-		err = encoder.Encode(result)
+		err = WriteJSON(k.app.Out, result)
 	} else {
 		verdict, rest, _ := strings.Cut(result.Text(), " ")
 		_, err = fmt.Fprint(k.app.Out, k.app.colorize(severityColor(result.Verdict), verdict), " ", rest)
@@ -150,7 +146,7 @@ func (a *app) newCheckSession(args []string, timeout time.Duration) (*session, a
 	options.Service = s.primaryService()
 	describesMember := s.config.Name != "" && s.config.RestAPI.ConnectAddress != ""
 	if describesMember && a.scope() == s.config.Scope {
-		options.ExpectedMembers = map[string]string{s.config.Name: s.config.RestAPI.URL()}
+		options.ExpectedMembers = map[string]string{s.config.Name: s.config.APIURL()}
 	}
 	return s, options, nil
 }

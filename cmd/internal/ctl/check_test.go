@@ -28,7 +28,7 @@ func runWithoutCluster(t *testing.T, args ...string) (string, error) {
 		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") }),
 	}
 	root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-	root.AddCommand(ctl.Commands(env, false)...)
+	root.AddCommand(ctl.Commands(env)...)
 	root.SetArgs(args)
 	err := root.ExecuteContext(t.Context())
 	return out.String(), err

@@ -69,11 +69,9 @@ func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, e
 		return nil, err
 	}
 	if o.replaceFile != "" {
-		m, err := a.readYAML(o.replaceFile)
-		if err != nil {
+		if after, err = a.readYAML(o.replaceFile); err != nil {
 			return nil, err
 		}
-		after = m
 	}
 	if o.applyFile != "" {
 		m, err := a.readYAML(o.applyFile)

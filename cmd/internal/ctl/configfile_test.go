@@ -37,7 +37,7 @@ func TestDefaultConfigFile(t *testing.T) {
 				found = c.Scope
 				return nil, wg
 			}),
-		}, false)...)
+		})...)
 		root.SetArgs(append([]string{"show-config"}, args...))
 		if err := root.ExecuteContext(t.Context()); !errors.Is(err, wg) {
 			return err.Error()

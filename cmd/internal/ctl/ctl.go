@@ -58,28 +58,22 @@ type app struct {
 	outcome    *commandOutcome // see withOutcomeReporting
 }
 
-// Commands returns the operator commands, to be added to a root command. If patronictlMode is set, they follow
-// patronictl's argument rules.
-func Commands(env Env, patronictlMode bool) []*cobra.Command {
-	a := newApp(env, patronictlMode)
-	cmds := a.commands()
+// Commands returns pgregent's operator commands, to be added to a root command.
+func Commands(env Env) []*cobra.Command {
+	a := newApp(env, false)
+	cmds := []*cobra.Command{ // not in patronictl
+		a.withOutcomeReporting(a.restoreCommand()), a.withOutcomeReporting(a.upgradeCommand()),
+		a.supportBundleCommand(), a.tokenCommand(), a.backupCommand(),
+	}
+	markUsageErrors(cmds)
+	cmds = append(cmds, a.commands()...)
 	for _, c := range cmds {
 		a.addGlobalFlags(c)
 		c.SetFlagErrorFunc(FlagError)
 	}
-	restore := a.withOutcomeReporting(a.restoreCommand())
-	restore.SetFlagErrorFunc(FlagError)
-	markUsageErrors([]*cobra.Command{restore})
-	a.addGlobalFlags(restore)
-	cmds = append(cmds, restore)
-	upgrade := a.withOutcomeReporting(a.upgradeCommand())
-	upgrade.SetFlagErrorFunc(FlagError)
-	markUsageErrors([]*cobra.Command{upgrade})
-	for _, c := range []*cobra.Command{a.checkCommand(), a.supportBundleCommand(), a.tokenCommand(), a.backupCommand(), upgrade} { // not in patronictl
-		a.addGlobalFlags(c)
-		cmds = append(cmds, c)
-	}
-	return cmds
+	check := a.checkCommand() // It reports usage errors as a verdict.
+	a.addGlobalFlags(check)
+	return append(cmds, check)
 }
 
 // Patronictl returns the root command used when the binary is invoked through a link named patronictl.
@@ -143,8 +137,7 @@ func FlagError(_ *cobra.Command, err error) error {
 
 // ExitCode returns the exit status for a command's error, as in patronictl: 2 for a usage error and 1 otherwise.
 func ExitCode(err error) int {
-	var u usageError
-	if errors.As(err, &u) {
+	if _, ok := errors.AsType[usageError](err); ok {
 		return 2
 	}
 	return 1
@@ -203,14 +196,21 @@ type session struct {
 	status      admin.Status // as of the last read
 }
 
-// openSession loads the configuration and reads the named cluster from the DCS. An empty name selects the configured
-// cluster.
-func (a *app) openSession(ctx context.Context, name string) (*session, error) {
+// readFunc reads the cluster into a session: readCluster, readForChange or readOrFallBack.
+type readFunc func(*session, context.Context) error
+
+// openSession loads the configuration and reads the named cluster for the first time. An empty name selects the
+// configured cluster.
+func (a *app) openSession(ctx context.Context, name string, read readFunc) (*session, error) {
 	s, err := a.newSession(name)
 	if err != nil {
 		return nil, err
 	}
-	return s, s.openForChange(ctx)
+	if err := read(s, ctx); err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
 }
 
 // newSession loads the configuration and returns a session that has not yet connected to the DCS.
@@ -236,23 +236,11 @@ func (a *app) newSession(name string) (*session, error) {
 	return &session{app: a, config: c, admin: client, adminConfig: settings}, nil
 }
 
-// openForChange is like open, but refuses a DCS that the cluster has left.
-func (s *session) openForChange(ctx context.Context) error {
-	if err := s.open(ctx); err != nil {
-		return err
-	}
-	if s.status.Moved {
-		s.close()
-		return admin.ErrMoved
-	}
-	return nil
-}
-
-// open reads the cluster for the first time. It closes the session if that fails.
-func (s *session) open(ctx context.Context) error {
+// readForChange is like readCluster, but refuses a DCS that the cluster has left.
+func (s *session) readForChange(ctx context.Context) error {
 	err := s.readCluster(ctx)
-	if err != nil {
-		s.close()
+	if err == nil && s.status.Moved {
+		return admin.ErrMoved
 	}
 	return err
 }

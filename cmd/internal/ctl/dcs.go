@@ -25,12 +25,8 @@ func (a *app) dcsBackupCommand() *cobra.Command {
 		Long: `Save the embedded DCS, the cluster's CA and its passwords in one file. Whoever can read the file controls the cluster.
 It contains neither PostgreSQL's data nor the configuration files.`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			m, err := a.openLocalMember()
-			if err != nil {
-				return err
-			}
-			backup, err := m.Backup(c.Context())
+		RunE: a.runOnLocalMember(func(ctx context.Context, m *embeddeddcs.Member, args []string) error {
+			backup, err := m.Backup(ctx)
 			if err != nil {
 				return err
 			}
@@ -39,7 +35,7 @@ It contains neither PostgreSQL's data nor the configuration files.`,
 			}
 			a.printAndRecordOutcome("Success: saved cluster %s in %s; keep the file secret", m.Cluster(), args[0])
 			return nil
-		},
+		}),
 	}
 }
 
@@ -82,7 +78,7 @@ func (a *app) restoreDCS(ctx context.Context, file string, force bool) error {
 			return err
 		}
 	}
-	restored, err := m.Restore(ctx, backup, embeddeddcs.RestoreOptions{Progress: a.printProgressMessage})
+	restored, err := m.Restore(ctx, backup, a.printProgressMessage)
 	switch {
 	case err != nil:
 		return err

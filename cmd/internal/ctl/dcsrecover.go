@@ -27,21 +27,17 @@ does not start again until it has run pgregent member rejoin.`,
 	}
 	c.Flags().StringSliceVar(&lost, "lost", nil, "`names` of all other members and witnesses, separated by commas; confirms that they are off")
 	o.addFlags(a, c)
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		err := a.recoverDCS(c.Context(), lost, o)
+	c.RunE = a.runOnLocalMember(func(ctx context.Context, m *embeddeddcs.Member, _ []string) error {
+		err := a.recoverDCS(ctx, m, lost, o)
 		if unconfirmed := (*embeddeddcs.UnconfirmedLossError)(nil); errors.As(err, &unconfirmed) {
 			return usageError{err}
 		}
 		return err
-	}
+	})
 	return c
 }
 
-func (a *app) recoverDCS(ctx context.Context, lost []string, o actionOptions) error {
-	m, err := a.openLocalMember()
-	if err != nil {
-		return err
-	}
+func (a *app) recoverDCS(ctx context.Context, m *embeddeddcs.Member, lost []string, o actionOptions) error {
 	options := embeddeddcs.RecoverOptions{Lost: lost, Progress: a.printProgressMessage}
 	if o.isDryRun || !o.force {
 		plan, err := m.PlanRecover(ctx, options)

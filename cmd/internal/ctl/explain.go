@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,11 +28,12 @@ func (a *app) explainCommand() *cobra.Command {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.showDecisions = c.Flags().Changed("outage")
 		name, members := a.splitClusterArg(args)
-		s, err := a.newSession(name)
+		s, err := a.openSession(c.Context(), name, (*session).readOrFallBack)
 		if err != nil {
 			return err
 		}
-		overview, err := s.fetchOverview(c.Context())
+		defer s.close()
+		overview, err := inspect.Overview(c.Context(), s.adminConfig, s.status, inspect.OverviewOptions{History: true})
 		if err != nil {
 			return err
 		}
@@ -44,16 +44,6 @@ func (a *app) explainCommand() *cobra.Command {
 	f.BoolVar(&o.showAll, "all", false, "show all outages and events in full")
 	f.IntVar(&o.outageNumber, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
 	return a.withJSONFormatFlag(c)
-}
-
-// fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
-// member that the configuration file describes.
-func (s *session) fetchOverview(ctx context.Context) (o overview.Overview, err error) {
-	if err = s.openReadOnly(ctx); err != nil {
-		return o, err
-	}
-	defer s.close()
-	return inspect.Overview(ctx, s.adminConfig, s.status, inspect.OverviewOptions{History: true})
 }
 
 func (a *app) printExplanation(o overview.Overview, names []string, how explainOptions) error {

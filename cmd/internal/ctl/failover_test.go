@@ -46,7 +46,7 @@ func runAgainstMember(t *testing.T, keys map[string]string, api http.HandlerFunc
 	root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
 		Environ:     []string{"PATRONICTL_CONFIG_FILE=" + file},
 		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return store, nil }),
-	}, false)...)
+	})...)
 	root.SetArgs(args)
 	err = root.ExecuteContext(t.Context())
 	return out.String(), err

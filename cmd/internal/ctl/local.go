@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
@@ -48,6 +50,17 @@ func (a *app) openLocalMember() (*embeddeddcs.Member, error) {
 		return nil, errNeedsLocalConfig
 	}
 	return m, err
+}
+
+// runOnLocalMember returns a RunE function that calls f with the result of openLocalMember.
+func (a *app) runOnLocalMember(f func(context.Context, *embeddeddcs.Member, []string) error) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error {
+		m, err := a.openLocalMember()
+		if err != nil {
+			return err
+		}
+		return f(c.Context(), m, args)
+	}
 }
 
 // printProgressMessage prints the progress of an operation on the local member.

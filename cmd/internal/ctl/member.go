@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -110,17 +111,13 @@ func (a *app) memberSetAddressCommand() *cobra.Command {
 		Long: `Change the address of the stopped member on this machine, in its configuration file and in its certificate. The
 member announces the new address when it starts. Change one member at a time.`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			m, err := a.openLocalMember()
-			if err != nil {
-				return err
-			}
-			previous, err := m.SetAddress(c.Context(), args[0])
+		RunE: a.runOnLocalMember(func(ctx context.Context, m *embeddeddcs.Member, args []string) error {
+			previous, err := m.SetAddress(ctx, args[0])
 			if err == nil {
 				a.printAndRecordOutcome("Success: changed the address of %s from %s to %s; start it now", m.Name(), previous, args[0])
 			}
 			return err
-		},
+		}),
 	}
 }
 
@@ -138,13 +135,9 @@ run pgregent join instead.`,
 		Args: cobra.NoArgs,
 	}
 	c.Flags().BoolVar(&force, "force", false, "do not ask for confirmation")
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		m, err := a.openLocalMember()
-		if err != nil {
-			return err
-		}
+	c.RunE = a.runOnLocalMember(func(ctx context.Context, m *embeddeddcs.Member, _ []string) error {
 		if !force {
-			plan, err := m.PlanBindToMachine(c.Context())
+			plan, err := m.PlanBindToMachine(ctx)
 			if err != nil {
 				return err
 			}
@@ -153,11 +146,11 @@ run pgregent join instead.`,
 				return err
 			}
 		}
-		if err := m.BindToMachine(c.Context()); err != nil {
+		if err := m.BindToMachine(ctx); err != nil {
 			return err
 		}
 		a.printAndRecordOutcome("Success: %s is bound to this machine; start it now", m.Name())
 		return nil
-	}
+	})
 	return c
 }

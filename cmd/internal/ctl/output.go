@@ -199,6 +199,12 @@ func (a *app) printPlanWarning(text string) {
 	a.printLine("%s %s", a.colorize(yellow, "Warning:"), text)
 }
 
+func (a *app) printPlanWarnings(texts []string) {
+	for _, text := range texts {
+		a.printPlanWarning(text)
+	}
+}
+
 // suppressErrorInPatronictl returns err, or nil in patronictl mode. It is for failures after which patronictl exits
 // with status 0.
 func (a *app) suppressErrorInPatronictl(err error) error {

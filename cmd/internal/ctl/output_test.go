@@ -103,7 +103,7 @@ func (f *fixture) root(stdout, stderr io.Writer) *cobra.Command {
 		AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) {
 			return observedStore{f.server.Open("/service/demo"), f.afterRead}, nil
 		}),
-	}, false)...)
+	})...)
 	return root
 }
 

@@ -37,9 +37,7 @@ func (s *session) setPaused(ctx context.Context, on, wait, isDryRun bool) error 
 		makePlan, run = s.admin.PlanPause, s.admin.Pause
 	}
 	plan, err := makePlan(ctx)
-	for _, warning := range plan.Warnings {
-		a.printPlanWarning(warning)
-	}
+	a.printPlanWarnings(plan.Warnings)
 	switch {
 	case err != nil:
 		return err

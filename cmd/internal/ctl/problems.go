@@ -55,7 +55,7 @@ func (s *session) printLocalMemberProblems(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if live := s.admin.Poll(ctx, admin.Member{APIURL: s.config.RestAPI.URL()})[0]; live.Cluster == s.config.Scope {
+	if live := s.admin.Poll(ctx, admin.Member{APIURL: s.config.APIURL()})[0]; live.Cluster == s.config.Scope {
 		s.printProblems(live.Name, live.Problems)
 	}
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -96,7 +94,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	first := true
 	return a.runRepeatedly(ctx, q.watchOptions, false, func() error {
 		if !first { // roles and addresses change
-			if err := s.refresh(ctx); err != nil && ctx.Err() == nil {
+			if err := s.readOrFallBack(ctx); err != nil && ctx.Err() == nil {
 				fmt.Fprintf(a.Err, "warning: using the last known members: %v\n", err)
 			}
 		}
@@ -211,8 +209,7 @@ func queryStrings(ctx context.Context, conn *pgconn.PgConn, command string) ([][
 
 // patronictlSQLError formats an error as patronictl does.
 func patronictlSQLError(err error) error {
-	var e *pgconn.PgError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return fmt.Errorf("ERROR, SQLSTATE: %s", e.Code)
 	}
 	return fmt.Errorf("ERROR, SQLSTATE: %s", strings.ReplaceAll(err.Error(), "\n", " "))
@@ -225,7 +222,7 @@ func (s *session) connectPostgres(ctx context.Context, m admin.Member, user, pas
 	if m.Host == "" {
 		return nil, fmt.Errorf("member %s has no conn_url in the DCS", m.Name)
 	}
-	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(m.Host, strconv.Itoa(m.Port)), Path: "/" + database}
+	u := url.URL{Scheme: "postgres", Host: hostPort(m.Host, m.Port), Path: "/" + database}
 	if user != "" {
 		u.User = url.User(user)
 	}

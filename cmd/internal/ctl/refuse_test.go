@@ -47,7 +47,7 @@ func TestUnusableSettings(t *testing.T) {
 		root := ctl.Patronictl(env)
 		if !patronictlMode {
 			root = &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-			root.AddCommand(ctl.Commands(env, false)...)
+			root.AddCommand(ctl.Commands(env)...)
 		}
 		root.SetArgs(args)
 		root.SetOut(&out)

@@ -14,8 +14,11 @@ import (
 func (a *app) removeCommand() *cobra.Command {
 	var o actionOptions
 	format := "pretty"
-	c := newPerClusterCommand("remove", "Delete all keys of a cluster from the DCS", a.forEachClusterAllowingMovedDCS,
+	c := a.newPerClusterCommand("remove", "Delete all keys of a cluster from the DCS", (*session).readCluster,
 		func(ctx context.Context, s *session) error {
+			if s.status.Moved && len(s.status.Members) > 0 { // A DCS that the cluster has left is accepted once no member uses it.
+				return admin.ErrMoved
+			}
 			if err := s.printMembers(false, format); err != nil {
 				return err
 			}

@@ -40,7 +40,6 @@ func (a *app) supportBundleCommand() *cobra.Command {
 			})
 		},
 	}
-	c.SetFlagErrorFunc(FlagError)
 	f := c.Flags()
 	f.StringVarP(&output, "output", "o", "", "`file` to create (default pgregent-report-TIME.tar.gz)")
 	f.StringArrayVar(&logs, "log", nil, "another log `file` to include, such as the saved journal; may be repeated")

@@ -90,9 +90,7 @@ func (s *session) restart(ctx context.Context, members []admin.Member, q restart
 			return refusal
 		}
 	}
-	for _, text := range plan.Warnings {
-		a.printPlanWarning(text)
-	}
+	a.printPlanWarnings(plan.Warnings)
 	if o.mayPrompt() {
 		if err := a.confirmRestart(members, &options); err != nil {
 			return err

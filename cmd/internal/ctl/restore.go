@@ -171,12 +171,8 @@ func (a *app) printRestoreProgress(p admin.Progress) {
 
 func (s *session) planCopy(ctx context.Context, o restoreFlags) error {
 	plan, err := s.admin.PlanCreateCopy(ctx, s.app.copyOptions(o))
-	for _, warning := range plan.Warnings {
-		s.app.printPlanWarning(warning)
-	}
-	for _, step := range plan.Steps {
-		s.app.printDryRun("%s", step)
-	}
+	s.app.printPlanWarnings(plan.Warnings)
+	s.app.printDryRunSteps(plan)
 	return err
 }
 

@@ -118,9 +118,7 @@ func (a *app) printInPlacePlan(p operation.RestorePlan) {
 			formatPreciseTime(p.FirstDiscardedAt), formatPreciseTime(p.LastDiscardedAt))
 		a.printLine("The count and the times include pgregent's own commits, which change no table of yours.")
 	}
-	for _, warning := range p.Warnings {
-		a.printPlanWarning(warning)
-	}
+	a.printPlanWarnings(p.Warnings)
 	if p.ConnString != "" {
 		a.printLine("Inspect the result, which has the roles and passwords of that time, with:\n  psql %s", quoteForShell(p.ConnString))
 	}

@@ -103,9 +103,7 @@ func (s *session) writeDump(ctx context.Context, o admin.DumpOptions, file strin
 	if err != nil {
 		return err
 	}
-	for _, warning := range header.Warnings {
-		s.app.printPlanWarning(warning)
-	}
+	s.app.printPlanWarnings(header.Warnings)
 	return nil
 }
 

@@ -94,8 +94,7 @@ func (s *session) rollingRestart(ctx context.Context, q restartOptions, r rollin
 
 // rewordResponseError rewords an error that is a member's response.
 func rewordResponseError(err error) error {
-	var r *admin.ResponseError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*admin.ResponseError](err); ok {
 		return fmt.Errorf("%s refused the request with status code %d: %s", r.Member, r.StatusCode, r.Message)
 	}
 	return err
@@ -115,9 +114,7 @@ func (a *app) printRollingPlan(plan admin.Plan, scheduledAt time.Time, isDryRun 
 	if !scheduledAt.IsZero() {
 		a.printLine("The steps are chosen again at %s.", formatTime(scheduledAt))
 	}
-	for _, text := range plan.Warnings {
-		a.printPlanWarning(text)
-	}
+	a.printPlanWarnings(plan.Warnings)
 }
 
 // printRestartStatusNotes prints, below the member table, the members with newer binaries and a rolling restart that is

@@ -86,10 +86,7 @@ func (s *session) pickMember(r roleFlag, name string) (admin.Member, bool, error
 // with role r. A reinitialization never defaults to all members; without force, it prompts for one.
 func (s *session) showAndSelectMembers(names []string, r roleFlag, force bool, action string) ([]admin.Member, error) {
 	candidates := s.membersWithRole(r)
-	var known []string
-	for _, m := range candidates {
-		known = append(known, m.Name)
-	}
+	known := namesOfMembers(candidates)
 	if len(names) == 0 && len(known) == 0 {
 		return nil, fmt.Errorf("%s cluster doesn't have any members", s.config.Scope)
 	}
@@ -164,8 +161,7 @@ func (a *app) printMemberResponse(action, member string, err error) {
 }
 
 func (a *app) printMemberFailure(action, member string, err error) {
-	var r *admin.ResponseError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*admin.ResponseError](err); ok {
 		a.reportMemberOutcome(member, false, "Failed: %s for member %s, status code=%d, (%s)", action, member, r.StatusCode, r.Message)
 		return
 	}

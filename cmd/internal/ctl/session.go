@@ -13,53 +13,38 @@ import (
 
 // newCommandWithClusterArg returns a command of the form "NAME [CLUSTER]".
 func (a *app) newCommandWithClusterArg(use, short string, f func(context.Context, *session) error) *cobra.Command {
-	return newPerClusterCommand(use, short, a.forEachCluster, f)
+	return a.newPerClusterCommand(use, short, (*session).readForChange, f)
 }
 
-// newReadOnlyCommand is like newCommandWithClusterArg for a read-only command. See openReadOnly.
+// newReadOnlyCommand is like newCommandWithClusterArg for a read-only command. See readOrFallBack.
 func (a *app) newReadOnlyCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
-	return newPerClusterCommand(use, short, a.forEachClusterReadOnly, f)
+	return a.newPerClusterCommand(use, short, (*session).readOrFallBack, f)
 }
 
-func newPerClusterCommand(use, short string, each func(context.Context, []string, func(*session) error) error,
-	f func(context.Context, *session) error) *cobra.Command {
+func (a *app) newPerClusterCommand(use, short string, read readFunc, f func(context.Context, *session) error) *cobra.Command {
 	return &cobra.Command{Use: use + " [CLUSTER]", Short: short, Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			return each(c.Context(), args, func(s *session) error { return f(c.Context(), s) })
+			return a.forEachSession(c.Context(), args, read, func(s *session) error { return f(c.Context(), s) })
 		}}
 }
 
 // forEachCluster calls f with a session for each named cluster, or for the configured cluster if names is empty.
 func (a *app) forEachCluster(ctx context.Context, names []string, f func(*session) error) error {
-	return a.forEachSession(names, func(s *session) error { return s.openForChange(ctx) }, f)
+	return a.forEachSession(ctx, names, (*session).readForChange, f)
 }
 
-// forEachClusterAllowingMovedDCS is like forEachCluster, but accepts a DCS that the cluster has left once no member
-// uses it.
-func (a *app) forEachClusterAllowingMovedDCS(ctx context.Context, names []string, f func(*session) error) error {
-	return a.forEachSession(names, func(s *session) error { return s.open(ctx) }, func(s *session) error {
-		if s.status.Moved && len(s.status.Members) > 0 {
-			return admin.ErrMoved
-		}
-		return f(s)
-	})
-}
-
-// forEachClusterReadOnly is like forEachCluster for a read-only command. See openReadOnly.
+// forEachClusterReadOnly is like forEachCluster for a read-only command. See readOrFallBack.
 func (a *app) forEachClusterReadOnly(ctx context.Context, names []string, f func(*session) error) error {
-	return a.forEachSession(names, func(s *session) error { return s.openReadOnly(ctx) }, f)
+	return a.forEachSession(ctx, names, (*session).readOrFallBack, f)
 }
 
-func (a *app) forEachSession(names []string, open, f func(*session) error) error {
+func (a *app) forEachSession(ctx context.Context, names []string, read readFunc, f func(*session) error) error {
 	if len(names) == 0 {
 		names = []string{""}
 	}
 	for _, name := range names {
-		s, err := a.newSession(name)
+		s, err := a.openSession(ctx, name, read)
 		if err != nil {
-			return err
-		}
-		if err = open(s); err != nil {
 			return err
 		}
 		err = f(s)
@@ -73,18 +58,9 @@ func (a *app) forEachSession(names []string, open, f func(*session) error) error
 	return nil
 }
 
-// openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
+// readOrFallBack is like readCluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
 // of the member that the configuration file describes. patronictl mode waits for the DCS, as patronictl does.
-func (s *session) openReadOnly(ctx context.Context) error {
-	err := s.refresh(ctx)
-	if err != nil {
-		s.close()
-	}
-	return err
-}
-
-// refresh reads the cluster again for a read-only command that repeats. After a failure it keeps the previous state.
-func (s *session) refresh(ctx context.Context) error {
+func (s *session) readOrFallBack(ctx context.Context) error {
 	if s.app.patronictlMode {
 		return s.readCluster(ctx)
 	}

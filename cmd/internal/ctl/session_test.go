@@ -72,7 +72,7 @@ func TestWithoutStore(t *testing.T) {
 			AdminConfig: config.AdminConfigFunc(open),
 		}
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-		root.AddCommand(ctl.Commands(env, false)...)
+		root.AddCommand(ctl.Commands(env)...)
 		root.SetArgs(args)
 		if err := root.ExecuteContext(t.Context()); err != nil {
 			fmt.Fprint(&out, err)

@@ -78,7 +78,7 @@ func (s *session) switchOverToStandbyCluster(ctx context.Context, o actionOption
 	a := *s.app
 	a.configPath = file
 	a.dcsURL = ""
-	standby, err := a.openSession(ctx, "")
+	standby, err := a.openSession(ctx, "", (*session).readForChange)
 	if err != nil {
 		return err
 	}
@@ -133,9 +133,7 @@ func (d clusterRoleChangeDialog) confirm(o actionOptions, plan admin.Plan) (proc
 		a.printLine("Warning: %s", strings.Join(plan.Warnings, "\n  "))
 	}
 	if o.isDryRun {
-		for _, step := range plan.Steps {
-			a.printDryRun("%s", step)
-		}
+		a.printDryRunSteps(plan)
 		return false, nil
 	}
 	if !o.force {

@@ -63,7 +63,7 @@ func TestDryRunOfMoves(t *testing.T) {
 			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) {
 				return server.Open("/service/demo"), nil
 			}),
-		}, false)...)
+		})...)
 		root.SetArgs(append(args, "--dry-run"))
 		require.NoError(t, root.ExecuteContext(t.Context()))
 		_, text, _ := strings.Cut(out.String(), "\n  ")
@@ -121,7 +121,7 @@ func TestLeaderFailsAfterStoringRequest(t *testing.T) {
 		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard,
 			Environ:     []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
 			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return server.Open("/service/demo"), nil }),
-		}, false)...)
+		})...)
 		root.SetArgs([]string{"switchover", "--force", "--candidate", candidate})
 		return root.ExecuteContext(t.Context())
 	}

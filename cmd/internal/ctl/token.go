@@ -54,10 +54,7 @@ number of proxies can share it.`
 		func(ctx context.Context, args []string) error {
 			return a.forEachCluster(ctx, nil, func(s *session) error { return s.revokeToken(ctx, args[0]) })
 		})
-	c := commandGroup("token", "Create, list and revoke join tokens and proxy tokens", create, list, revoke)
-	c.SetFlagErrorFunc(FlagError)
-	markUsageErrors([]*cobra.Command{c})
-	return c
+	return commandGroup("token", "Create, list and revoke join tokens and proxy tokens", create, list, revoke)
 }
 
 func (a *app) createToken(ctx context.Context, o embeddeddcs.TokenOptions) error {

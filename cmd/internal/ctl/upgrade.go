@@ -86,19 +86,13 @@ func (s *session) upgrade(ctx context.Context, o upgradeFlags) error {
 	if err != nil {
 		return err
 	}
-	for _, warning := range warnings {
-		a.printPlanWarning(warning)
-	}
+	a.printPlanWarnings(warnings)
 	if question := o.confirmationPrompt(s.config.Scope); question != "" && !o.force {
 		if err := a.confirmOrAbort(question, "aborted; nothing was changed"); err != nil {
 			return err
 		}
 	}
-	err = s.sendUpgradeRequest(ctx, o)
-	if refusal := (*admin.ResponseError)(nil); errors.As(err, &refusal) {
-		return fmt.Errorf("%s refused the request: %s", refusal.Member, refusal.Message)
-	}
-	return err
+	return withoutHTTPStatus(s.sendUpgradeRequest(ctx, o))
 }
 
 // upgradeWarnings returns what the operator should know before confirming the request.
@@ -141,9 +135,7 @@ func (s *session) sendUpgradeRequest(ctx context.Context, o upgradeFlags) (err e
 func (s *session) runUpgrade(ctx context.Context, o admin.UpgradeOptions) error {
 	a := s.app
 	result, err := s.admin.Upgrade(ctx, o)
-	for _, warning := range result.Warnings {
-		a.printPlanWarning(warning)
-	}
+	a.printPlanWarnings(result.Warnings)
 	switch {
 	case err != nil:
 		return err

@@ -64,7 +64,7 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 			AdminConfig: config.AdminConfigFunc(func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil }),
 		}
 		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
-		root.AddCommand(ctl.Commands(env, false)...)
+		root.AddCommand(ctl.Commands(env)...)
 		root.SetArgs(args)
 		if err := root.ExecuteContext(t.Context()); err != nil {
 			return err.Error()

@@ -82,7 +82,7 @@ func TestConfigurationOfJoin(t *testing.T) {
 	c := load(t, file)
 	require.False(t, c.HasBootstrap)
 	require.Equal(t, []string{"db1.example:2379"}, c.Embedded.Hosts)
-	require.Equal(t, "https://db2.example:8008/patroni", c.RestAPI.URL())
+	require.Equal(t, "https://db2.example:8008/patroni", c.APIURL())
 
 	file.Witness = true
 	require.NoError(t, os.RemoveAll(string(file.PKI)), "a witness has no passwords")

@@ -77,14 +77,9 @@ func (f *File) IsWitness() bool { return f.Settings.Bool(EmbeddedSection + ".wit
 
 // APIURL returns the api_url that the member publishes.
 func (f *File) APIURL() string {
-	return FormatAPIURL(f.APIAddress, f.Settings.Text("restapi.certfile") != "")
-}
-
-// FormatAPIURL returns the api_url of a REST API at a host:port address.
-func FormatAPIURL(address string, useTLS bool) string {
 	scheme := "http"
-	if useTLS {
+	if f.Settings.Text("restapi.certfile") != "" {
 		scheme = "https"
 	}
-	return scheme + "://" + address + "/patroni"
+	return scheme + "://" + f.APIAddress + "/patroni"
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
-// backupFormat is the format of a backup file: a backupFile as JSON, compressed with gzip.
+// backupFormat is the format of a backup file: a Backup as JSON, compressed with gzip.
 var backupFormat = versioned.Format{Name: "the backup", Version: 1}
 
 // snapshotTimeout limits the transfer of a snapshot.
@@ -28,21 +28,13 @@ const snapshotTimeout = time.Minute
 // Backup holds what a cluster needs besides PostgreSQL's data and the configuration files: the embedded DCS, the CA and the
 // passwords. Whoever has it controls the cluster.
 type Backup struct {
-	contents backupFile
-}
-
-// backupFile is the stored form of a Backup.
-type backupFile struct {
-	Cluster string    `json:"cluster"`
+	Cluster string    `json:"cluster"` // empty for a bare etcd snapshot
 	TakenAt time.Time `json:"taken_at"`
 	// Snapshot is an etcd snapshot. It is empty if the DCS is external.
 	Snapshot []byte `json:"etcd_snapshot,omitempty"`
 	// Secrets is nil if the member has no pki section.
 	Secrets *pki.Secrets `json:"secrets,omitempty"`
 }
-
-// Cluster returns the name of the cluster, or "" for a bare etcd snapshot.
-func (b *Backup) Cluster() string { return b.contents.Cluster }
 
 // Backup reads the embedded DCS, which needs a quorum, and the member's secrets. With an external DCS, it reads only the
 // secrets. The member must be a data member.
@@ -57,7 +49,7 @@ func (m *Member) Backup(ctx context.Context) (*Backup, error) {
 		return nil, newError(ErrExternalDCS, "the member has neither an embedded_etcd nor a pki section; back up an external "+
 			"DCS with its own tools")
 	}
-	b := backupFile{Cluster: m.Cluster(), TakenAt: time.Now()}
+	b := Backup{Cluster: m.Cluster(), TakenAt: time.Now()}
 	if m.file.PKI.Dir != "" {
 		secrets, err := m.pkiDir().LoadSecrets()
 		if err != nil {
@@ -71,7 +63,7 @@ func (m *Member) Backup(ctx context.Context) (*Backup, error) {
 			return nil, withErrorClass(admin.ErrUnavailable, err)
 		}
 	}
-	return &Backup{b}, nil
+	return &b, nil
 }
 
 func takeSnapshot(ctx context.Context, e embedded.Config) (data []byte, err error) {
@@ -95,7 +87,7 @@ func takeSnapshot(ctx context.Context, e embedded.Config) (data []byte, err erro
 
 // Write saves the backup atomically, in a file that only its owner can read.
 func (b *Backup) Write(file string) error {
-	text, err := backupFormat.Marshal(b.contents)
+	text, err := backupFormat.Marshal(b)
 	if err != nil {
 		return err
 	}
@@ -111,33 +103,26 @@ func (b *Backup) Write(file string) error {
 // ReadBackup reads and verifies a file from [Backup.Write]. It also accepts a bare etcd snapshot, such as one of those that
 // the members save periodically. The error wraps [admin.ErrInvalid].
 func ReadBackup(file string) (*Backup, error) {
-	contents, err := readBackupFile(file)
+	data, err := os.ReadFile(file)
 	if err != nil {
 		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
-	return &Backup{contents}, nil
-}
-
-func readBackupFile(file string) (b backupFile, err error) {
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return b, err
-	}
 	if embedded.IsSnapshot(data) {
-		return backupFile{Snapshot: data}, nil
+		return &Backup{Snapshot: data}, nil
 	}
 	r, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
 		data, err = io.ReadAll(r) // verifies the checksum
 	}
+	var b Backup
 	if err == nil {
 		err = backupFormat.Unmarshal(data, &b)
 	}
 	switch {
 	case errors.Is(err, versioned.ErrUnsupported):
-		return b, fmt.Errorf("read the backup %s: %w", file, err)
+		return nil, newError(admin.ErrInvalid, "read the backup %s: %w", file, err)
 	case err != nil:
-		return b, fmt.Errorf("%s is damaged, or is neither a file from pgregent dcs backup nor an etcd snapshot: %w", file, err)
+		return nil, newError(admin.ErrInvalid, "%s is damaged, or is neither a file from pgregent dcs backup nor an etcd snapshot: %w", file, err)
 	}
-	return b, nil
+	return &b, nil
 }

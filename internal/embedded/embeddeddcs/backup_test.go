@@ -21,19 +21,19 @@ func TestBackupIsVerified(t *testing.T) {
 	secrets, err := pki.NewSecrets("main")
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "backup")
-	require.NoError(t, (&Backup{backupFile{Cluster: "main", Secrets: &secrets}}).Write(file))
+	require.NoError(t, (&Backup{Cluster: "main", Secrets: &secrets}).Write(file))
 	b, err := ReadBackup(file)
 	require.NoError(t, err)
-	require.Equal(t, secrets, *b.contents.Secrets)
+	require.Equal(t, secrets, *b.Secrets)
 
 	m := &Member{file: &configfile.File{Scope: "main", PKI: configfile.PKI{Dir: t.TempDir()}}}
-	require.NoError(t, m.checkBackup(b.contents))
+	require.NoError(t, m.checkBackup(b))
 	other, err := pki.NewSecrets("main")
 	require.NoError(t, err)
 	require.NoError(t, m.pkiDir().SaveSecrets(other))
-	require.ErrorContains(t, m.checkBackup(b.contents), "another CA")
+	require.ErrorContains(t, m.checkBackup(b), "another CA")
 	m.file.Scope = "other"
-	require.ErrorContains(t, m.checkBackup(b.contents), "of cluster main")
+	require.ErrorContains(t, m.checkBackup(b), "of cluster main")
 
 	data, err := os.ReadFile(file)
 	require.NoError(t, err)

@@ -35,11 +35,6 @@ const (
 	CARetire CAStep = "retire" // reject the old CA
 )
 
-// CAStepOptions holds the options of [Member.ApplyCAStep].
-type CAStepOptions struct {
-	Progress admin.ProgressFunc
-}
-
 // caStep implements a CAStep. Progress is not recorded anywhere: a TLS handshake shows it. See
 // docs/internals/decisions/2026-12-26-cluster-ca.md.
 type caStep struct {
@@ -68,7 +63,7 @@ type caChange struct {
 //
 // A step may restart the member's etcd, so apply it on one machine at a time. It can be repeated after any error. It
 // first completes an interrupted CASwitch in the member's files, even if it then refuses the step.
-func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CAStepOptions) error {
+func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, progress admin.ProgressFunc) error {
 	change, err := m.readCAChange(step, file)
 	if err != nil {
 		return err
@@ -88,7 +83,7 @@ func (m *Member) ApplyCAStep(ctx context.Context, step CAStep, file string, o CA
 	if err := apply(change.apply); err != nil {
 		return err
 	}
-	if err := m.activateCAChange(ctx, change, o.Progress); err != nil {
+	if err := m.activateCAChange(ctx, change, progress); err != nil {
 		// The cause is not wrapped, because its class may claim that nothing was changed.
 		return newError(errors.Join(admin.ErrOutcomeUnknown, ctx.Err()),
 			"the files have changed, but are not in effect yet; repeat the command: %s", err.Error())

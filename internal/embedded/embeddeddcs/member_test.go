@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
+	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
@@ -93,7 +94,7 @@ func TestTokens(t *testing.T) {
 	require.Len(t, tokens, 1, "the plan has changed nothing")
 	require.Equal(t, id, tokens[0].ID)
 	require.True(t, tokens[0].WitnessOnly)
-	require.WithinDuration(t, time.Now().Add(embeddeddcs.DefaultTokenTTL), tokens[0].Expires, time.Minute)
+	require.WithinDuration(t, time.Now().Add(join.DefaultTokenTTL), tokens[0].Expires, time.Minute)
 
 	revoked, err := client.RevokeToken(ctx, token)
 	require.NoError(t, err)
@@ -108,7 +109,7 @@ func TestRestoreLostSecrets(t *testing.T) {
 	require.NoError(t, err)
 	backup, err := m.open().Backup(ctx)
 	require.NoError(t, err)
-	require.Equal(t, "demo", backup.Cluster())
+	require.Equal(t, "demo", backup.Cluster)
 	_, err = m.open().PlanRestore(ctx, backup)
 	require.ErrorIs(t, err, admin.ErrRejected, "nothing is missing")
 
@@ -121,7 +122,7 @@ func TestRestoreLostSecrets(t *testing.T) {
 	require.Empty(t, plan.Warnings, "an external DCS is not replaced")
 	require.NoDirExists(t, string(m.pki))
 
-	restored, err := member.Restore(ctx, backup, embeddeddcs.RestoreOptions{})
+	restored, err := member.Restore(ctx, backup, nil)
 	require.NoError(t, err)
 	require.Equal(t, embeddeddcs.RestoreResult{Secrets: true}, restored)
 	after, err := m.pki.LoadSecrets()
@@ -169,9 +170,9 @@ func TestUnsuitableConfiguration(t *testing.T) {
 	ctx, m := t.Context(), newMachine(t)
 	_, err := m.open().Membership(ctx)
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
-	_, err = m.open().PlanRejoin(ctx, "127.0.0.3:1")
+	_, err = m.open().Rejoin(ctx, "127.0.0.3:1")
 	require.ErrorIs(t, err, embeddeddcs.ErrExternalDCS)
-	err = m.open().ApplyCAStep(ctx, embeddeddcs.CATrust, m.file, embeddeddcs.CAStepOptions{})
+	err = m.open().ApplyCAStep(ctx, embeddeddcs.CATrust, m.file, nil)
 	require.ErrorIs(t, err, admin.ErrInvalid)
 	_, err = m.open().CreateCA(ctx, string(m.pki))
 	require.ErrorIs(t, err, admin.ErrInvalid)

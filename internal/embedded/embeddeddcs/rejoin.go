@@ -5,7 +5,6 @@ package embeddeddcs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,31 +12,24 @@ import (
 	"github.com/pgregent/pgregent/internal/embedded"
 )
 
-// PlanRejoin returns the plan of [Member.Rejoin].
-func (m *Member) PlanRejoin(ctx context.Context, server string) (admin.Plan, error) {
+// checkCanRejoin returns an error unless the member can join the DCS at server. It changes nothing.
+func (m *Member) checkCanRejoin(ctx context.Context, server string) error {
 	if m.etcd == nil {
-		return admin.Plan{}, ErrExternalDCS
+		return ErrExternalDCS
 	}
 	if err := m.checkStopped(ctx); err != nil {
-		return admin.Plan{}, err
+		return err
 	}
 	client, err := embedded.DialAsAdministrator(ctx, *m.etcd, m.pkiDir(), []string{embedded.URL(server)})
 	switch {
 	case errors.Is(err, embedded.ErrCannotAdmit):
-		return admin.Plan{}, withErrorClass(admin.ErrRejected, err)
+		return withErrorClass(admin.ErrRejected, err)
 	case err != nil:
-		return admin.Plan{}, withErrorClass(admin.ErrUnavailable, err)
+		return withErrorClass(admin.ErrUnavailable, err)
 	}
 	defer func() { _ = client.Close() }()
-	if _, err := m.voterURLsToJoin(ctx, client); err != nil {
-		return admin.Plan{}, err
-	}
-	var plan admin.Plan
-	if embedded.HasData(*m.etcd) {
-		plan.Steps = append(plan.Steps, "preserve the old etcd data of "+m.Name())
-	}
-	plan.Steps = append(plan.Steps, fmt.Sprintf("let %s join the DCS at %s when it starts", m.Name(), server))
-	return plan, nil
+	_, err = m.voterURLsToJoin(ctx, client)
+	return err
 }
 
 // Rejoin prepares the stopped member to join the embedded DCS again when it starts. That is necessary after it was
@@ -46,7 +38,7 @@ func (m *Member) PlanRejoin(ctx context.Context, server string) (admin.Plan, err
 //
 // It returns the directory in which the member's old etcd data is preserved, or "" if there was none.
 func (m *Member) Rejoin(ctx context.Context, server string) (preserved string, err error) {
-	if _, err := m.PlanRejoin(ctx, server); err != nil {
+	if err := m.checkCanRejoin(ctx, server); err != nil {
 		return "", err
 	}
 	serverURL := embedded.URL(server)

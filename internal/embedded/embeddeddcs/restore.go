@@ -16,11 +16,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
-// RestoreOptions holds the options of [Member.Restore].
-type RestoreOptions struct {
-	Progress admin.ProgressFunc
-}
-
 // RestoreResult tells which parts of a backup were restored.
 type RestoreResult struct {
 	// Secrets reports whether the CA, the passwords or the member's certificate were written.
@@ -31,7 +26,7 @@ type RestoreResult struct {
 
 // PlanRestore returns the plan of [Member.Restore]. It has a warning if the restore would create a new DCS.
 func (m *Member) PlanRestore(ctx context.Context, b *Backup) (admin.Plan, error) {
-	parts, err := m.partsToRestore(ctx, b.contents)
+	parts, err := m.partsToRestore(ctx, b)
 	if err != nil {
 		return admin.Plan{}, err
 	}
@@ -53,19 +48,19 @@ func (m *Member) PlanRestore(ctx context.Context, b *Backup) (admin.Plan, error)
 //
 // The caller must make sure that all other members are stopped, and stay so until each has run [Member.Rejoin].
 // Otherwise there can be two primaries. Restore detects only those that this machine knows and can reach.
-func (m *Member) Restore(ctx context.Context, b *Backup, o RestoreOptions) (RestoreResult, error) {
-	parts, err := m.partsToRestore(ctx, b.contents)
+func (m *Member) Restore(ctx context.Context, b *Backup, progress admin.ProgressFunc) (RestoreResult, error) {
+	parts, err := m.partsToRestore(ctx, b)
 	if err != nil {
 		return RestoreResult{}, err
 	}
 	if parts.Secrets {
-		if err := fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.restoreSecrets(*b.contents.Secrets) }); err != nil {
+		if err := fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.restoreSecrets(*b.Secrets) }); err != nil {
 			return RestoreResult{}, withErrorClass(admin.ErrFailed, err)
 		}
-		m.reportProgress(o.Progress, "Restored the CA, the passwords and the member's certificate in %s", m.file.PKI.Dir)
+		m.reportProgress(progress, "Restored the CA, the passwords and the member's certificate in %s", m.file.PKI.Dir)
 	}
 	if parts.DCS {
-		err := fileowner.RunAsOwner(m.etcd.DataDir, func() error { return embedded.PrepareRestore(*m.etcd, b.contents.Snapshot) })
+		err := fileowner.RunAsOwner(m.etcd.DataDir, func() error { return embedded.PrepareRestore(*m.etcd, b.Snapshot) })
 		if err != nil {
 			return RestoreResult{Secrets: parts.Secrets}, withErrorClass(admin.ErrFailed, err)
 		}
@@ -74,7 +69,7 @@ func (m *Member) Restore(ctx context.Context, b *Backup, o RestoreOptions) (Rest
 }
 
 // partsToRestore checks that the backup can be restored now, and returns the parts that the member needs.
-func (m *Member) partsToRestore(ctx context.Context, b backupFile) (parts RestoreResult, err error) {
+func (m *Member) partsToRestore(ctx context.Context, b *Backup) (parts RestoreResult, err error) {
 	if err := errors.Join(withErrorClass(admin.ErrRejected, m.checkBackup(b)), m.checkStopped(ctx)); err != nil {
 		return parts, err
 	}
@@ -100,7 +95,7 @@ func (m *Member) partsToRestore(ctx context.Context, b backupFile) (parts Restor
 }
 
 // checkBackup returns an error if the backup does not fit the member.
-func (m *Member) checkBackup(b backupFile) error {
+func (m *Member) checkBackup(b *Backup) error {
 	switch {
 	case b.Cluster != "" && b.Cluster != m.Cluster():
 		return fmt.Errorf("the backup is of cluster %s, but this member belongs to %s", b.Cluster, m.Cluster())

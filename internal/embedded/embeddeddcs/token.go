@@ -16,12 +16,9 @@ import (
 	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
-// DefaultTokenTTL is the default of [TokenOptions.TTL].
-const DefaultTokenTTL time.Duration = join.DefaultTokenTTL
-
 // TokenOptions holds the options of [Member.CreateToken].
 type TokenOptions struct {
-	// TTL is the time until the token expires, at least a second. Zero means [DefaultTokenTTL] for a join token, and
+	// TTL is the time until the token expires, at least a second. Zero means [join.DefaultTokenTTL] for a join token, and
 	// no expiry for a proxy token.
 	TTL time.Duration
 	// WitnessOnly admits only witnesses, which get neither the data nor any password.
@@ -46,7 +43,7 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 	if o.Proxy {
 		created, err = join.CreateProxyToken(ctx, c.store, ca.Certificate(), m.file.TokenAddress(), o.TTL)
 	} else {
-		created, err = join.CreateToken(ctx, c.store, ca, m.file.TokenAddress(), cmp.Or(o.TTL, DefaultTokenTTL), o.WitnessOnly)
+		created, err = join.CreateToken(ctx, c.store, ca, m.file.TokenAddress(), cmp.Or(o.TTL, join.DefaultTokenTTL), o.WitnessOnly)
 	}
 	if err != nil {
 		return "", "", withErrorClass(ops.ClassifyWriteError(err), err)
