@@ -59,19 +59,13 @@ func (inv *inventory) gaps() (found []backup.Defect) {
 
 // relevantTimelines returns the timelines in the current archive that a recovery could follow, in ascending order.
 func (inv *inventory) relevantTimelines() []wal.Timeline {
-	archive := archiveOf(inv.catalog, inv.current.SystemID)
 	oldest := inv.current.history.Tip
 	for _, b := range inv.catalog.Backups {
 		if b.SystemID == inv.current.SystemID {
 			oldest = min(oldest, b.Start.Timeline)
 		}
 	}
-	all := archive.Timelines
-	for _, s := range archive.Segments {
-		all = append(all, s.Start.Timeline)
-	}
-	slices.Sort(all)
-	return slices.DeleteFunc(slices.Compact(all), func(tl wal.Timeline) bool { return tl < oldest })
+	return slices.DeleteFunc(archivedTimelines(inv.catalog, inv.current.SystemID), func(tl wal.Timeline) bool { return tl < oldest })
 }
 
 // strayTimelines returns the timelines that a server outside the cluster has archived, such as a restored copy. pgregent

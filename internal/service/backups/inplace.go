@@ -188,11 +188,8 @@ func (p *InPlace) Fork(ctx context.Context, id string, used wal.Timeline) error 
 		if err != nil {
 			return err
 		}
-		archive := archiveOf(catalog, s.Restore.Recovery.Branch.SystemID)
-		highest := slices.Max(append(archive.Timelines, used, s.Restore.Timeline, tipOf(s.Restore.Recovery.Branch)))
-		for _, segment := range archive.Segments {
-			highest = max(highest, segment.Start.Timeline)
-		}
+		branch := s.Restore.Recovery.Branch
+		highest := slices.Max(append(archivedTimelines(catalog, branch.SystemID), used, s.Restore.Timeline, tipOf(branch)))
 		data, err := p.Replacer.ForkReplacement(ctx, id, highest+1, cluster.RestorePromotionID(id))
 		if err != nil {
 			return err

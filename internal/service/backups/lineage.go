@@ -159,3 +159,14 @@ func (l *lineage) rangeOf(s stretch) (backup.Range, bool) {
 	}
 	return r, !r.To.Before(r.From)
 }
+
+// archivedTimelines returns the timelines of which the archive has a history file or a segment, in ascending order.
+func archivedTimelines(c backup.Catalog, systemID string) []wal.Timeline {
+	archive := archiveOf(c, systemID)
+	all := archive.Timelines
+	for _, s := range archive.Segments {
+		all = append(all, s.Start.Timeline)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}

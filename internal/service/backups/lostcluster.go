@@ -60,12 +60,8 @@ func (c *LostCluster) AvoidBackup(ctx context.Context, repo backup.Repository, s
 
 // lastTimelineOf returns the highest timeline number that the archive or the manifest has for a system identifier.
 func (inv *inventory) lastTimelineOf(systemID string) (highest wal.Timeline) {
-	archive := archiveOf(inv.catalog, systemID)
-	for _, tl := range archive.Timelines {
+	for _, tl := range archivedTimelines(inv.catalog, systemID) {
 		highest = max(highest, tl)
-	}
-	for _, s := range archive.Segments {
-		highest = max(highest, s.Start.Timeline)
 	}
 	for _, l := range inv.lineages() {
 		if l.SystemID == systemID {

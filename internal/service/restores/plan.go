@@ -12,15 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
-// planner turns the target of one request into a recovery.
-type planner struct {
-	backups  Backups
-	copier   feature.Copier
-	progress func(string)
-}
-
 // plan returns the recovery for a copy, and the drop that its request names.
-func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, feature.Drop, error) {
+func (s *Service) plan(ctx context.Context, c api.Copy, progress func(string)) (backup.Recovery, feature.Drop, error) {
 	requested := c.Request.Target
 	target := requested
 	target.Ago, target.BeforeDrop, target.Database = 0, "", "" // They are resolved below.
@@ -30,31 +23,32 @@ func (p planner) plan(ctx context.Context, c api.Copy) (backup.Recovery, feature
 	case requested.Ago != 0:
 		target.Time = c.RequestedAt.Add(-requested.Ago).Truncate(time.Microsecond)
 	}
-	p.progress("choosing a backup")
-	r, err := p.backups.PlanRecovery(ctx, target, p.progress)
+	progress("choosing a backup")
+	r, err := s.Backups.PlanRecovery(ctx, target, progress)
 	if err != nil || requested.BeforeDrop == "" {
 		return r, feature.Drop{}, err
 	}
-	return p.findDrop(ctx, r, requested.Database, requested.BeforeDrop)
+	return s.findDrop(ctx, r, requested.Database, requested.BeforeDrop, progress)
 }
 
 // findDrop searches the WAL after the backup of latest, and then that between the older backups, newest first.
-func (p planner) findDrop(ctx context.Context, latest backup.Recovery, database, name string) (backup.Recovery, feature.Drop, error) {
-	repo, err := p.backups.OpenRepository(ctx)
+func (s *Service) findDrop(ctx context.Context, latest backup.Recovery, database, name string,
+	report func(string)) (backup.Recovery, feature.Drop, error) {
+	repo, err := s.Backups.OpenRepository(ctx)
 	if err != nil {
 		return backup.Recovery{}, feature.Drop{}, err
 	}
 	defer func() { _ = repo.Close() }()
-	progress := func(step string) { p.progress("searching for the drop: " + step) }
+	progress := func(step string) { report("searching for the drop: " + step) }
 	for r := latest; ; {
-		drop, err := p.copier.FindDrop(ctx, repo, r, database, name, progress)
+		drop, err := s.Copier.FindDrop(ctx, repo, r, database, name, progress)
 		if !errors.Is(err, backup.ErrNotFound) {
 			r.Target = drop.Target
 			r.Warning = cmp.Or(r.Warning, latest.Warning) // WAL that is not archived may have a later drop.
-			return r, drop, p.backups.ExplainFailure(ctx, repo, r, err)
+			return r, drop, s.Backups.ExplainFailure(ctx, repo, r, err)
 		}
 		searchedFrom := r.Backup
-		r, err = p.backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline}, progress)
+		r, err = s.Backups.PlanRecovery(ctx, backup.Target{LSN: searchedFrom.Stop.LSN - 1, Timeline: latest.Target.Timeline}, progress)
 		if errors.Is(err, api.ErrRejected) {
 			missing := fmt.Sprintf("database %s has had no drop of a table %s", cmp.Or(database, defaultDatabase), name)
 			if database == "" {

@@ -65,8 +65,7 @@ func (s *Service) planAndRestore(ctx context.Context, j *job, r record) (feature
 		defer s.mu.Unlock()
 		j.Progress = step
 	}
-	p := planner{backups: s.Backups, copier: s.Copier, progress: progress}
-	recovery, drop, err := p.plan(ctx, r.Copy)
+	recovery, drop, err := s.plan(ctx, r.Copy, progress)
 	if err != nil {
 		return feature.Copy{}, err
 	}
