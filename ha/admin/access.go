@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -288,4 +289,17 @@ func (c *Client) callMember(ctx context.Context, m cluster.Member, method, path 
 	default:
 		return response{}, newError(class, "%w", err)
 	}
+}
+
+// callMemberJSON is like callMember, but returns an error for an unsuccessful response, and decodes a successful one into
+// result unless that is nil.
+func (c *Client) callMemberJSON(ctx context.Context, m cluster.Member, method, path string, body, result any, timeout time.Duration) error {
+	r, err := c.callMember(ctx, m, method, path, body, timeout)
+	if err = cmp.Or(err, r.err()); err != nil || result == nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(r.text), result); err != nil {
+		return newError(ErrOutcomeUnknown, "the response of %s is invalid: %w", m.Name, err)
+	}
+	return nil
 }

@@ -62,9 +62,12 @@ func (c *Client) SetBackupPolicy(ctx context.Context, change backup.PolicyChange
 
 // PlanSetBackupPolicy returns what [Client.SetBackupPolicy] would do. It has a warning if backups may expire.
 func (c *Client) PlanSetBackupPolicy(ctx context.Context, change backup.PolicyChange) (Plan, error) {
-	status, err := c.enabledBackups(ctx)
-	if err != nil {
+	var status backup.Status
+	if err := c.callBackupsOnAnyMember(ctx, http.MethodGet, api.BackupsPath, nil, &status); err != nil {
 		return Plan{}, err
+	}
+	if status.Repository == "" {
+		return Plan{}, newError(ErrRejected, "backups are not enabled; run `pgregent backup enable REPOSITORY`")
 	}
 	policy := change.Apply(status.Policy)
 	if err := policy.Validate(); err != nil {
@@ -214,14 +217,6 @@ func (r *jobReporter) reportWait(what string) {
 	}
 	r.progress.reportStep("waiting for " + what)
 	r.reportedAt = time.Now()
-}
-
-func (c *Client) enabledBackups(ctx context.Context) (status backup.Status, err error) {
-	err = c.callBackupsOnAnyMember(ctx, http.MethodGet, api.BackupsPath, nil, &status)
-	if err == nil && status.Repository == "" {
-		err = newError(ErrRejected, "backups are not enabled; run `pgregent backup enable REPOSITORY`")
-	}
-	return status, err
 }
 
 // leaderBackupStatus returns what the leader knows without reading the repository.

@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -89,7 +88,7 @@ func (c *Client) CreateCopy(ctx context.Context, o CopyOptions) (Copy, error) {
 	defer release()
 	m, ready, err := c.requestCopy(ctx, api.CopyRequest{Target: o.Target, Keep: o.Keep}, o.Member, o.Progress)
 	if err == nil && !o.Temporary {
-		err = c.callCopies(ctx, m, http.MethodPatch, "", api.CopyClaim{ID: ready.ID, Keep: o.Keep}, &ready)
+		err = c.callMemberJSON(ctx, m, http.MethodPatch, api.CopiesPath, api.CopyClaim{ID: ready.ID, Keep: o.Keep}, &ready, memberTimeout)
 		err = markOutcomeUnknownIf(true, err)
 	}
 	if err != nil {
@@ -167,11 +166,7 @@ func (c *Client) DiscardCopy(ctx context.Context, id string) error {
 }
 
 func (c *Client) discardCopyOn(ctx context.Context, m cluster.Member, id string) error {
-	r, err := c.callMember(ctx, m, http.MethodDelete, api.CopiesPath+"?id="+url.QueryEscape(id), nil, discardTimeout)
-	if err != nil {
-		return err
-	}
-	return r.err()
+	return c.callMemberJSON(ctx, m, http.MethodDelete, api.CopiesPath+"?id="+url.QueryEscape(id), nil, nil, discardTimeout)
 }
 
 // findCopy returns the member that has a copy.
@@ -223,25 +218,12 @@ func (c *Client) surveyCopyHosts(ctx context.Context) (cluster.Cluster, []copyHo
 	for i, m := range members {
 		h := &hosts[i]
 		h.member = m
-		requests.Go(func() { h.err = c.callCopies(ctx, m, http.MethodGet, "", nil, &h.Copies) })
+		requests.Go(func() {
+			h.err = c.callMemberJSON(ctx, m, http.MethodGet, api.CopiesPath, nil, &h.Copies, memberTimeout)
+		})
 	}
 	requests.Wait()
 	return s.Cluster, hosts, nil
-}
-
-// callCopies sends a request to a member's /copies, and decodes the response into result.
-func (c *Client) callCopies(ctx context.Context, m cluster.Member, method, query string, body, result any) error {
-	r, err := c.callMember(ctx, m, method, api.CopiesPath+query, body, memberTimeout)
-	if err != nil {
-		return err
-	}
-	if err := r.err(); err != nil {
-		return err
-	}
-	if err := json.Unmarshal([]byte(r.text), result); err != nil {
-		return newError(ErrOutcomeUnknown, "the response of %s is invalid: %w", m.Name, err)
-	}
-	return nil
 }
 
 // chooseCopyHost returns the member that has already received the request, or else the best one for it. name, if not empty,
@@ -299,7 +281,7 @@ func (c *Client) requestCopy(ctx context.Context, r api.CopyRequest, member stri
 		return m, api.Copy{}, err
 	}
 	var accepted api.Copy
-	if err := c.callCopies(ctx, m, http.MethodPost, "", r, &accepted); err != nil {
+	if err := c.callMemberJSON(ctx, m, http.MethodPost, api.CopiesPath, r, &accepted, memberTimeout); err != nil {
 		return m, api.Copy{}, err
 	}
 	isEarlier := func(h copyHost) bool {
@@ -338,7 +320,7 @@ func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Co
 		case <-tick.C:
 		}
 		var list api.Copies
-		err := c.callCopies(ctx, m, http.MethodGet, "?id="+url.QueryEscape(current.ID), nil, &list)
+		err := c.callMemberJSON(ctx, m, http.MethodGet, api.CopiesPath+"?id="+url.QueryEscape(current.ID), nil, &list, memberTimeout)
 		switch {
 		case ctx.Err() != nil:
 		case err == nil && len(list.Copies) == 0:

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -111,11 +110,7 @@ func (c *Client) ConfirmRestore(ctx context.Context, id string, progress Progres
 // CancelRestore abandons the restore in place that is in progress, after which the members remove their copies. It needs the
 // admin role. The error wraps [ErrRejected] if there is none or it has passed its commit point.
 func (c *Client) CancelRestore(ctx context.Context) error {
-	s, err := c.readStateUnlessMoved(ctx)
-	if err == nil {
-		_, err = c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), http.MethodDelete, api.RestorePath, nil, nil)
-	}
-	return err
+	return c.callBackupsOnAnyMember(ctx, http.MethodDelete, api.RestorePath, nil, nil)
 }
 
 // DescribeRestore says what a restore in place is doing or waiting for, in one line for people. It returns "" if none is in
@@ -147,15 +142,6 @@ func (c *Client) requestRestore(ctx context.Context, q api.RestoreRequest) (plan
 	if !ok || leader.RunsPatroni() {
 		return plan, newError(ErrRejected, "a restore in place needs a leader that runs pgregent")
 	}
-	r, err := c.callMember(ctx, leader, http.MethodPost, api.RestorePath, q, restoreRequestTimeout)
-	if err == nil {
-		err = r.err()
-	}
-	if err != nil {
-		return plan, err
-	}
-	if err := json.Unmarshal([]byte(r.text), &plan); err != nil {
-		return plan, newError(ErrOutcomeUnknown, "the response of %s is invalid: %w", leader.Name, err)
-	}
-	return plan, nil
+	err = c.callMemberJSON(ctx, leader, http.MethodPost, api.RestorePath, q, &plan, restoreRequestTimeout)
+	return plan, err
 }
