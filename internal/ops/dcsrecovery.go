@@ -238,10 +238,7 @@ func (r DCSRecovery) stepTowardLeadership(ctx context.Context) error {
 }
 
 func (r DCSRecovery) requestFailover(ctx context.Context, s State) error {
-	return r.Cluster.Commit(ctx, dcs.Txn{
-		If:   []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(s.Failover.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(cluster.Failover{Candidate: r.Member}))},
-	})
+	return r.Cluster.Commit(ctx, WithFailoverKey(dcs.Txn{}, s.Cluster, cluster.Failover{Candidate: r.Member}))
 }
 
 // beginNewLeaseIncarnation makes the lease record supersede the copies that the lost members have. Without that, a

@@ -59,10 +59,9 @@ func refuseRestore(format string, args ...any) (cluster.Restore, error) {
 // NewRestore returns the record of a new restore in place, or why the state of the cluster does not allow one. target
 // describes the point in time.
 func NewRestore(s State, target, author string, now time.Time) (cluster.Restore, error) {
-	for _, why := range []string{planned.WhyOperationBlocked(s.Cluster, planned.OpRestore, now), planned.WhyNotRestorable(s.Cluster, s.Config.Dynamic)} {
-		if why != "" {
-			return refuseRestore("%s", why)
-		}
+	why := cmp.Or(planned.WhyOperationBlocked(s.Cluster, planned.OpRestore, now), planned.WhyNotRestorable(s.Cluster, s.Config.Dynamic))
+	if why != "" {
+		return refuseRestore("%s", why)
 	}
 	if !hasRunningPrimary(s.Cluster) {
 		return refuseRestore("the cluster has no running primary")
