@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/agent/settings"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -182,7 +183,7 @@ type ReloadResult struct {
 }
 
 func (c Config) agentConfig() agent.Config {
-	peers := newPeerClient(c.Peers)
+	peers := internalrest.NewClient(c.Peers)
 	a := agent.Config{
 		Name:                  c.Name,
 		Scope:                 c.Scope,
@@ -225,7 +226,7 @@ func (c Config) agentConfig() agent.Config {
 		a.OnReload = func(ctx context.Context) (settings.ReloadResult, error) {
 			r, err := c.OnReload(ctx)
 			if err == nil && r.Peers != nil {
-				peers.configure(*r.Peers)
+				peers.Configure(*r.Peers)
 			}
 			return settings.ReloadResult{
 				Tags:              cluster.Tags(r.Tags),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/agent"
+	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/listener"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -49,7 +50,7 @@ func (c Config) checkListener() error {
 }
 
 // newListener returns the function that runs the listener of c.
-func newListener(c Config, a *agent.Node, peers *peerClient, local *listener.LocalRules) func(context.Context) {
+func newListener(c Config, a *agent.Node, peers *internalrest.Client, local *listener.LocalRules) func(context.Context) {
 	l := c.Listener
 	config := listener.Config{
 		Member:         c.Name,

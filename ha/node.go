@@ -50,9 +50,9 @@ func New(c Config) (*Node, error) {
 		config.BackupStatus = func() backup.Status { return s.backups.Status() }
 	}
 	config.OnEvent = subscribers.publish
-	diagnostics, _ := config.Peers.(check.DiagnosticsClient)
+	others := config.Peers.(*internalrest.Client)
 	config.Judge = func(ctx context.Context, o api.ClusterObservation) api.Verdict {
-		return check.EvaluateObservation(ctx, diagnostics, o)
+		return check.EvaluateObservation(ctx, others, o)
 	}
 	var inPlace *backups.InPlace
 	if c.Postgres != nil && feature.Of(c.Postgres.Capabilities()).Replace != nil {
@@ -63,7 +63,6 @@ func New(c Config) (*Node, error) {
 	if err := errors.Join(err, c.checkListener()); err != nil {
 		return nil, err
 	}
-	others := config.Peers.(*peerClient)
 	s = newServices(c, a, others)
 	if inPlace != nil {
 		inPlace.Manager, s.rest.InPlace = s.backups, inPlace

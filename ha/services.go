@@ -38,7 +38,7 @@ type services struct {
 }
 
 // newServices constructs the services in the order of their dependencies. It does no I/O.
-func newServices(c Config, a *agent.Node, peers *peerClient) *services {
+func newServices(c Config, a *agent.Node, peers *internalrest.Client) *services {
 	s := &services{}
 	s.protected = protected.NewKeeper(protected.Config{
 		Member:   c.Name,

@@ -47,20 +47,20 @@ func backupEndpoints() []Endpoint {
 		Result:      backup.Status{},
 		Codes:       StatusCodeDescriptions{200: "The state of the backups. It has no repository if they are not enabled."},
 	}, {
-		Method: "POST", Path: api.BackupsPath, ID: "enableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(enableBackups),
+		Method: "POST", Path: api.BackupsPath, ID: "enableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(authenticated(enableBackups)),
 		Description: "On the leader, checks a repository from all members and makes it the cluster's, or replaces its credentials.",
 		Body:        api.EnableBackupsRequest{},
 		Result:      api.EnableBackupsResult{},
 		Codes: StatusCodeDescriptions{200: "The settings are stored, or the dry run has passed. Backups begin once archive_mode is on.",
 			409: notPrimary, 412: "A check has failed, and nothing was changed.", 503: outcomeNotKnown},
 	}, {
-		Method: "PATCH", Path: api.BackupsPath, ID: "setBackupPolicy", Role: RoleAdmin, Extension: true, serve: withBackups(setBackupPolicy),
+		Method: "PATCH", Path: api.BackupsPath, ID: "setBackupPolicy", Role: RoleAdmin, Extension: true, serve: withBackups(authenticated(setBackupPolicy)),
 		Description: "Changes the retention period, the intervals or the test query of the backups.",
 		Body:        backup.PolicyChange{},
 		Result:      backup.Policy{},
 		Codes:       StatusCodeDescriptions{200: "The new policy.", 412: notEnabled, 503: dcsUnavailable},
 	}, {
-		Method: "DELETE", Path: api.BackupsPath, ID: "disableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(disableBackups),
+		Method: "DELETE", Path: api.BackupsPath, ID: "disableBackups", Role: RoleAdmin, Extension: true, serve: withBackups(authenticated(disableBackups)),
 		Description: "Ends archiving and backups. The cluster forgets the repository and its key, but does not change it.",
 		Codes:       StatusCodeDescriptions{200: "Backups are disabled.", 409: "A restore in place is in progress.", 503: dcsUnavailable},
 	}, {
@@ -72,20 +72,20 @@ func backupEndpoints() []Endpoint {
 			412: "The job cannot run at present.", 503: "The job could not be completed."},
 	}, {
 		// It is a POST so that all of access control applies, and so that it is audited.
-		Method: "POST", Path: api.BackupKeyPath, ID: "getBackupKey", Role: RoleAdmin, Extension: true, serve: withBackups(getBackupKey),
+		Method: "POST", Path: api.BackupKeyPath, ID: "getBackupKey", Role: RoleAdmin, Extension: true, serve: withBackups(authenticated(getBackupKey)),
 		Description: "Returns the key of the backup repository.",
 		Result:      api.BackupKey{},
 		Codes:       StatusCodeDescriptions{200: "The key.", 412: "The cluster has no encrypted repository."},
 	}, {
 		Method: "POST", Path: api.RepositoryProbePath, ID: "probeRepository", Role: RoleAdmin, Extension: true, MemberToMember: true,
-		serve:       withBackups(probeRepository),
+		serve:       withBackups(authenticated(probeRepository)),
 		Description: "Used by the leader to check that a member can archive to a repository.",
 		Body:        api.RepositoryProbe{},
 		Result:      struct{}{},
 		Codes:       StatusCodeDescriptions{200: "The member can.", 412: "The member cannot."},
 	}, {
 		Method: "POST", Path: api.RestoreTestPath, ID: "runRestoreTest", Role: RoleAdmin, Extension: true, MemberToMember: true,
-		serve:       withBackups(runRestoreTest),
+		serve:       withBackups(authenticated(runRestoreTest)),
 		Description: "Used by the leader to have a standby run a restore test. Disconnecting cancels it.",
 		Body:        api.RestoreTestRequest{},
 		Result:      api.RestoreTestResult{},
@@ -155,14 +155,19 @@ func getBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
 	return status, nil
 }
 
-// errNoAuthentication refuses what would let anyone who reaches the API read the data or destroy the backups.
-var errNoAuthentication = &textResponse{http.StatusForbidden, "this request needs a member that authenticates its clients; " +
-	"set restapi.authentication"}
+// authenticated restricts a handler to authenticated admins. Without access control, it would let anyone who reaches the API
+// read the data or destroy the backups.
+func authenticated(handle backupHandler) backupHandler {
+	return func(ctx context.Context, m Backups, x *exchange) (any, error) {
+		if !x.maySeeSecrets() {
+			return nil, &textResponse{http.StatusForbidden, "this request needs a member that authenticates its clients; " +
+				"set restapi.authentication"}
+		}
+		return handle(ctx, m, x)
+	}
+}
 
 func enableBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	var q api.EnableBackupsRequest
 	if rejection := x.readStrictJSON(&q); rejection != nil {
 		return nil, rejection
@@ -172,9 +177,6 @@ func enableBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
 }
 
 func setBackupPolicy(ctx context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	var change backup.PolicyChange
 	if rejection := x.readStrictJSON(&change); rejection != nil {
 		return nil, rejection
@@ -188,9 +190,6 @@ func setBackupPolicy(ctx context.Context, m Backups, x *exchange) (any, error) {
 }
 
 func disableBackups(ctx context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	ctx, cancel := context.WithTimeout(ctx, backupSettingsTimeout)
 	defer cancel()
 	return &textResponse{http.StatusOK, "backups are disabled"}, m.Disable(ctx, x.describeCaller())
@@ -206,18 +205,12 @@ func runBackupJob(ctx context.Context, m Backups, x *exchange) (any, error) {
 }
 
 func getBackupKey(_ context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	x.w.Header().Set("Cache-Control", "no-store")
 	key, err := m.Key()
 	return api.BackupKey{Key: key}, err
 }
 
 func probeRepository(ctx context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	var q api.RepositoryProbe
 	if rejection := x.readStrictJSON(&q); rejection != nil {
 		return nil, rejection
@@ -230,9 +223,6 @@ func describeBackupTool(ctx context.Context, m Backups, _ *exchange) (any, error
 }
 
 func runRestoreTest(ctx context.Context, m Backups, x *exchange) (any, error) {
-	if !x.maySeeSecrets() {
-		return nil, errNoAuthentication
-	}
 	body, rejection := x.readBodyUpTo(maxLargeResponseSize, false) // It has the history files of all timelines.
 	if rejection != nil {
 		return nil, rejection

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/security/pki"
@@ -25,10 +26,18 @@ import (
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
 // trip.
 type Client struct {
-	http    http.Client
-	options ClientOptions
+	sender *atomic.Pointer[sender]
 	// lifetime, if not nil, limits all requests.
 	lifetime context.Context
+}
+
+// sender is a Client's transport and credentials. A request uses one sender throughout.
+type sender struct {
+	http    http.Client
+	options ClientOptions
+	// previous, if not nil, has the previous credentials. During a password rotation, members that have not been
+	// reloaded still require them.
+	previous *sender
 }
 
 // maxResponseSize limits the size of a response body.
@@ -36,13 +45,29 @@ const maxResponseSize = 1 << 20
 
 // NewClient returns a client that is safe for concurrent use.
 func NewClient(o ClientOptions) *Client {
+	c := &Client{sender: new(atomic.Pointer[sender])}
+	c.sender.Store(newSender(o))
+	return c
+}
+
+// Configure puts new options into effect for later requests. Calls must not overlap.
+func (c *Client) Configure(o ClientOptions) {
+	last, next := c.sender.Load(), newSender(o)
+	next.previous = last.previous
+	if last.options.Username != o.Username || last.options.Password != o.Password {
+		next.previous = &sender{http: last.http, options: last.options}
+	}
+	c.sender.Store(next)
+}
+
+func newSender(o ClientOptions) *sender {
 	if o.Transport != nil {
-		return &Client{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
+		return &sender{options: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
 	}
 	// Some requests may take hours. The probes end one within 15 seconds if the member's machine has failed.
 	dialer := &hostcache.Dialer{Timeout: 500 * time.Millisecond,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second, Count: 5}}
-	return &Client{options: o, http: http.Client{Transport: &http.Transport{
+	return &sender{options: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     pki.RefusingWitnesses(o.TLS),
 		DialContext:         dialer.DialContext,
 		MaxIdleConnsPerHost: 2,
@@ -59,7 +84,7 @@ func (c *Client) WithLifetime(ctx context.Context) *Client {
 }
 
 // CloseIdleConnections closes the connections that no request is using.
-func (c *Client) CloseIdleConnections() { c.http.CloseIdleConnections() }
+func (c *Client) CloseIdleConnections() { c.sender.Load().http.CloseIdleConnections() }
 
 // ResponseError is an unexpected response to a request.
 type ResponseError struct {
@@ -103,9 +128,15 @@ func IsTLSFailure(err error) bool {
 		errors.Is(err, errNoTLS) || errors.As(err, &refused) && refused.Op == "remote error"
 }
 
-// Post sends a JSON body to url and returns the response body and status code.
+// Post sends a JSON body to url and returns the response body and status code. A request rejected with 401 had no effect,
+// so it is retried with the credentials that Configure has replaced.
 func (c *Client) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	return c.Do(ctx, http.MethodPost, url, body)
+	s := c.sender.Load()
+	text, code, err = c.do(ctx, s, http.MethodPost, url, body, maxResponseSize)
+	if err == nil && code == http.StatusUnauthorized && s.previous != nil {
+		return c.do(ctx, s.previous, http.MethodPost, url, body, maxResponseSize)
+	}
+	return text, code, err
 }
 
 // maxLargeResponseSize limits large responses. It exceeds the size of a node's event log.
@@ -160,13 +191,23 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 
 // Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
 func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
-	return c.do(ctx, method, url, body, maxResponseSize)
+	return c.do(ctx, c.sender.Load(), method, url, body, maxResponseSize)
 }
 
 // RoundTrip sends a request with the client's credentials, and returns the unread response. It takes the body from
-// req.GetBody, so that the caller can repeat the request.
+// req.GetBody, so that the caller can repeat the request. Like Post, it falls back on the previous credentials.
 func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
-	authenticated, _, err := c.newRequest(req.Context(), req.Method, req.URL.String(), nil)
+	s := c.sender.Load()
+	res, err := s.roundTrip(req)
+	if err == nil && res.StatusCode == http.StatusUnauthorized && s.previous != nil {
+		_ = res.Body.Close()
+		return s.previous.roundTrip(req)
+	}
+	return res, err
+}
+
+func (s *sender) roundTrip(req *http.Request) (*http.Response, error) {
+	authenticated, _, err := s.newRequest(req.Context(), req.Method, req.URL.String(), nil)
 	if err == nil && req.GetBody != nil {
 		authenticated.GetBody, authenticated.ContentLength = req.GetBody, req.ContentLength
 		authenticated.Body, err = req.GetBody()
@@ -175,21 +216,21 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	maps.Copy(authenticated.Header, req.Header)
-	return c.http.Transport.RoundTrip(authenticated)
+	return s.http.Transport.RoundTrip(authenticated)
 }
 
 // newRequest returns a request with the client's credentials. withheld reports that RequireTLS has kept them out.
-func (c *Client) newRequest(ctx context.Context, method, url string, body []byte) (req *http.Request, withheld bool, err error) {
+func (s *sender) newRequest(ctx context.Context, method, url string, body []byte) (req *http.Request, withheld bool, err error) {
 	req, err = http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, false, fmt.Errorf("rest: invalid api_url %q: %w", url, err)
 	}
-	if err := c.checkTransport(req); err != nil {
+	if err := s.checkTransport(req); err != nil {
 		return nil, false, err
 	}
-	withheld = c.options.Username != "" && c.options.RequireTLS && req.URL.Scheme != "https"
-	if c.options.Username != "" && !withheld {
-		req.SetBasicAuth(c.options.Username, c.options.Password)
+	withheld = s.options.Username != "" && s.options.RequireTLS && req.URL.Scheme != "https"
+	if s.options.Username != "" && !withheld {
+		req.SetBasicAuth(s.options.Username, s.options.Password)
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
@@ -197,7 +238,7 @@ func (c *Client) newRequest(ctx context.Context, method, url string, body []byte
 	return req, withheld, nil
 }
 
-func (c *Client) do(ctx context.Context, method, url string, body []byte,
+func (c *Client) do(ctx context.Context, s *sender, method, url string, body []byte,
 	limit int64) (text string, code int, err error) {
 	if c.lifetime != nil {
 		if err := context.Cause(c.lifetime); err != nil {
@@ -209,11 +250,11 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 		stop := context.AfterFunc(c.lifetime, cancel)
 		defer stop()
 	}
-	req, withheld, err := c.newRequest(ctx, method, url, body)
+	req, withheld, err := s.newRequest(ctx, method, url, body)
 	if err != nil {
 		return "", 0, err
 	}
-	res, err := c.http.Do(req)
+	res, err := s.http.Do(req)
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: %w", err)
 	}
@@ -232,7 +273,7 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 // URL of the endpoint, for error messages.
 func (c *Client) get(ctx context.Context, apiURL, path, query string) (u, text string, code int, err error) {
 	if u, err = api.EndpointURL(apiURL, path); err == nil {
-		text, code, err = c.do(ctx, http.MethodGet, u+query, nil, maxLargeResponseSize)
+		text, code, err = c.do(ctx, c.sender.Load(), http.MethodGet, u+query, nil, maxLargeResponseSize)
 	}
 	return u, text, code, err
 }

@@ -3,7 +3,6 @@ package rest
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,15 +18,7 @@ const dumpStallTimeout = 15 * time.Minute
 // OpenDump fetches a dump from the member at apiURL. A refusal is a *ResponseError. A read returns io.EOF only after the
 // complete dump. The caller must close the result.
 func (c *Client) OpenDump(ctx context.Context, apiURL string, r api.DumpRequest) (io.ReadCloser, error) {
-	url, err := api.EndpointURL(apiURL, api.DumpPath)
-	if err != nil {
-		return nil, err
-	}
-	body, err := json.Marshal(r)
-	if err != nil {
-		return nil, err
-	}
-	stream, err := c.openStream(ctx, url, body, dumpStallTimeout)
+	stream, err := c.openStream(ctx, apiURL, api.DumpPath, r, dumpStallTimeout)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,6 @@ import (
 
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
-	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
@@ -247,20 +246,11 @@ func (a *API) serveHealthCheck(x *exchange) *textResponse {
 
 // getCluster handles GET /cluster. It always reads the DCS.
 func (a *API) getCluster(x *exchange) *textResponse {
-	c, rejection := a.readCluster(x, http.StatusBadGateway)
-	if rejection != nil {
-		return rejection
-	}
-	return x.writeJSON(NewClusterView(c, x.report.Scope))
-}
-
-// readCluster reads the DCS. The argument failed is the status code for a failed read.
-func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textResponse) {
-	s, err := ops.Read(x.req.Context(), a.node)
+	c, err := ops.Read(x.req.Context(), a.node)
 	if err != nil {
-		return cluster.Cluster{}, &textResponse{failed, err.Error()}
+		return &textResponse{http.StatusBadGateway, err.Error()}
 	}
-	return s.Cluster, nil
+	return x.writeJSON(NewClusterView(c.Cluster, x.report.Scope))
 }
 
 // getOverview handles GET /overview.

@@ -37,12 +37,7 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 	if a.heartbeatStreams.Add(1) > maxHeartbeatStreams {
 		return &textResponse{http.StatusServiceUnavailable, "too many heartbeat streams"}
 	}
-	h := x.w.Header()
-	h.Set("Content-Type", eventStreamContentType)
-	h.Set("Cache-Control", "no-store")
-	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
-	x.statusCode = http.StatusOK
-	c, end := http.NewResponseController(x.w), time.Now().Add(heartbeatStreamLifetime)
+	c, end := x.beginEventStream(), time.Now().Add(heartbeatStreamLifetime)
 	_ = c.SetWriteDeadline(end.Add(responseTimeout))
 	event, timer := []byte(heartbeatEvent), time.NewTimer(interval)
 	defer timer.Stop()
@@ -86,20 +81,21 @@ func parseHeartbeatInterval(text string) (time.Duration, error) {
 // heartbeat.
 func (c *Client) WatchHeartbeats(ctx context.Context, apiURL string, interval, overdueAfter time.Duration,
 	notify func(onTime bool, silentFor time.Duration)) error {
-	if c.options.Transport != nil {
+	s := c.sender.Load()
+	if s.options.Transport != nil {
 		return errors.ErrUnsupported
 	}
 	u, err := api.EndpointURL(apiURL, heartbeatPath)
 	if err != nil {
 		return err
 	}
-	req, _, err := c.newRequest(ctx, http.MethodGet, u, nil)
+	req, _, err := s.newRequest(ctx, http.MethodGet, u, nil)
 	if err != nil {
 		return err
 	}
 	req.URL.RawQuery = "interval=" + interval.String()
 	req.Header.Set("Accept", eventStreamContentType)
-	res, err := c.http.Do(req)
+	res, err := s.http.Do(req)
 	if err != nil {
 		return fmt.Errorf("rest: %w", err)
 	}

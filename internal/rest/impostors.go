@@ -18,8 +18,8 @@ var errNoTLS = errors.New("the member does not use TLS; set restapi.certfile on 
 
 // checkTransport refuses to send a request for an administrator's endpoint without TLS, if the members are known to serve TLS.
 // Withholding the password is not enough for those endpoints, because their bodies hold secrets, data or code.
-func (c *Client) checkTransport(req *http.Request) error {
-	if !c.options.RequireTLS || req.URL.Scheme == "https" {
+func (s *sender) checkTransport(req *http.Request) error {
+	if !s.options.RequireTLS || req.URL.Scheme == "https" {
 		return nil
 	}
 	isSensitive := slices.ContainsFunc(Endpoints(), func(e Endpoint) bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -17,14 +18,14 @@ import (
 const RollingRestartPath = "/rolling-restart"
 
 func (a *API) getRollingRestart(x *exchange) *textResponse {
-	c, rejection := a.readCluster(x, http.StatusBadGateway)
-	if rejection != nil {
-		return rejection
+	c, err := ops.Read(x.req.Context(), a.node)
+	if err != nil {
+		return &textResponse{http.StatusBadGateway, err.Error()}
 	}
 	if c.RollingRestart.State == "" {
 		return &textResponse{http.StatusNotFound, "no rolling restart has been requested"}
 	}
-	return x.writeJSON(api.NewRollingRestartStatus(c, c.RollingRestart))
+	return x.writeJSON(api.NewRollingRestartStatus(c.Cluster, c.RollingRestart))
 }
 
 func (a *API) postRollingRestart(x *exchange) *textResponse {

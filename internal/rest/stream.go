@@ -2,24 +2,36 @@ package rest
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
-// openStream posts a JSON body and returns the body of the response, which the caller must close. The request fails if the
+// openStream posts request as JSON and returns the body of the response, which the caller must close. The request fails if the
 // member sends nothing for stallTimeout. Any status but 200 is a *ResponseError.
-func (c *Client) openStream(ctx context.Context, url string, body []byte, stallTimeout time.Duration) (io.ReadCloser, error) {
+func (c *Client) openStream(ctx context.Context, apiURL, path string, request any, stallTimeout time.Duration) (io.ReadCloser, error) {
+	url, err := api.EndpointURL(apiURL, path)
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	s := c.sender.Load()
 	ctx, cancel := context.WithCancelCause(ctx)
-	req, _, err := c.newRequest(ctx, http.MethodPost, url, body)
+	req, _, err := s.newRequest(ctx, http.MethodPost, url, body)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
 	stalled := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("the member sent nothing for %v", stallTimeout)) })
 	defer stalled.Stop()
-	res, err := c.http.Do(req)
+	res, err := s.http.Do(req)
 	if err != nil {
 		cancel(nil)
 		return nil, fmt.Errorf("rest: %w", err)

@@ -23,9 +23,9 @@ type upgradeView struct {
 
 // getUpgrade handles GET /upgrade. It always reads the DCS.
 func (a *API) getUpgrade(x *exchange) *textResponse {
-	c, rejection := a.readCluster(x, http.StatusBadGateway)
-	if rejection != nil {
-		return rejection
+	c, err := ops.Read(x.req.Context(), a.node)
+	if err != nil {
+		return &textResponse{http.StatusBadGateway, err.Error()}
 	}
 	if c.Upgrade.State == "" {
 		return &textResponse{http.StatusNotFound, "no upgrade has been requested"}
@@ -126,13 +126,5 @@ const upgradeStreamStallTimeout = 20 * time.Second
 // OpenUpgradeStream fetches the catalogs of the upgrade with the given ID from the member at apiURL, which has run
 // pg_upgrade. A read fails if ctx is done or the member has sent nothing for 20 seconds. The caller must close the stream.
 func (c *Client) OpenUpgradeStream(ctx context.Context, apiURL, id string) (io.ReadCloser, error) {
-	url, err := api.EndpointURL(apiURL, api.UpgradeStreamPath)
-	if err != nil {
-		return nil, err
-	}
-	body, err := json.Marshal(api.UpgradeStreamRequest{ID: id})
-	if err != nil {
-		return nil, err
-	}
-	return c.openStream(ctx, url, body, upgradeStreamStallTimeout)
+	return c.openStream(ctx, apiURL, api.UpgradeStreamPath, api.UpgradeStreamRequest{ID: id}, upgradeStreamStallTimeout)
 }
