@@ -134,7 +134,7 @@ func (c *serviceRegisteringStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.
 // queueCatalogUpdate queues a catalog update for a new value of the member key. A server in a transitional state keeps
 // its entry.
 func (c *serviceRegisteringStore) queueCatalogUpdate(value []byte) {
-	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.baseEntry.Member, Value: value}}).Members
+	all := cluster.Decode([]dcs.Item{{Key: cluster.MembersPrefix + c.baseEntry.Member, Value: value}}).Members
 	if len(all) != 1 || all[0].Err != nil {
 		return
 	}

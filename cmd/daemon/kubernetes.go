@@ -95,7 +95,7 @@ func podLabelsFunc(s configfile.Section) func(member []byte, isLeader bool) map[
 	bootstrap, _ := stringMapSetting(s, "bootstrap_labels") // the type was checked when the file was loaded
 	return func(member []byte, isLeader bool) map[string]string {
 		all := make(map[string]string)
-		found := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + "x", Value: member}}).Members
+		found := cluster.Decode([]dcs.Item{{Key: cluster.MembersPrefix + "x", Value: member}}).Members
 		if len(found) != 1 || found[0].Err != nil {
 			return nil
 		}

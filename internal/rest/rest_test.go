@@ -155,7 +155,7 @@ func (n *fakeNode) commitFailover(txn dcs.Txn) error {
 	if len(txn.If) > 0 && uint64(txn.If[0].Version) != n.cluster.Failover.Version {
 		return dcs.ErrConflict
 	}
-	f := cluster.Decode([]cluster.Item{{Key: txn.Then[0].Key, Value: txn.Then[0].Value}}).Failover
+	f := cluster.Decode([]dcs.Item{{Key: txn.Then[0].Key, Value: txn.Then[0].Value}}).Failover
 	n.written = append(n.written, f)
 	f.Key = cluster.Key{Present: true, Version: n.cluster.Failover.Version + 1}
 	n.cluster.Failover = f

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -109,7 +110,7 @@ func (c *upgradeCluster) begin(via *rig.Node) {
 
 func (c *upgradeCluster) record() cluster.Upgrade {
 	k, _ := c.Store.Get(cluster.KeyUpgrade)
-	return cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(k.Value)}}).Upgrade
+	return cluster.Decode([]dcs.Item{{Key: cluster.KeyUpgrade, Value: []byte(k.Value)}}).Upgrade
 }
 
 func (c *upgradeCluster) queryText(d *rig.Node, sql string) (text string) {

@@ -35,7 +35,7 @@ func TestWALMayBeReplaced(t *testing.T) {
 
 // Under a Patroni leader, an erased lease record is not written back. Its epoch must outlast a restart of the agent (I4).
 func TestErasedEpochIsSaved(t *testing.T) {
-	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize, Value: []byte("7000000000000000001"), Version: 1}})
+	c := cluster.Decode([]dcs.Item{{Key: cluster.KeyInitialize, Value: []byte("7000000000000000001"), Version: 1}})
 	state := cluster.KnownState{SystemID: c.Initialize.SystemID, Lease: lease.Record{Epoch: 4}}
 	for range 2 {
 		tracker := KnownStateTracker{Env: component.Env{Host: stoppedClock{}}, KnownState: state}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -46,8 +47,8 @@ func TestExclusions(t *testing.T) {
 		"rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running, Members: []string{"a"}}},
 			".xxxx.xxx"},
 		"scheduled rolling restart": {cluster.Cluster{RollingRestart: cluster.RollingRestart{Operation: running}}, "..xxx.x.x"},
-		"record of a later release": {cluster.Decode([]cluster.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx.x"},
-		"unreadable move record":    {cluster.Decode([]cluster.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx..x"},
+		"record of a later release": {cluster.Decode([]dcs.Item{{Key: cluster.KeyUpgrade, Value: []byte(`{"format":2}`)}}), "..xxxxx.x"},
+		"unreadable move record":    {cluster.Decode([]dcs.Item{{Key: cluster.KeyDCSMove, Value: []byte("?")}}), "x.xxxx..x"},
 	} {
 		refused := ""
 		for op := OpSwitchover; op <= OpRestore; op++ {

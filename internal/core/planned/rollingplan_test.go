@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -13,10 +14,10 @@ import (
 // clusterOf returns a cluster with the leader a and the given additional JSON fields in the keys of a, b and c. A
 // member is left out if its fields are "-".
 func clusterOf(config string, fields ...string) cluster.Cluster {
-	items := []cluster.Item{{Key: cluster.KeyLeader, Value: []byte("a")}, {Key: cluster.KeyConfig, Value: []byte(config)}}
+	items := []dcs.Item{{Key: cluster.KeyLeader, Value: []byte("a")}, {Key: cluster.KeyConfig, Value: []byte(config)}}
 	for i, name := range []string{"a", "b", "c"} {
 		if fields[i] != "-" {
-			items = append(items, cluster.Item{Key: cluster.MembersPrefix + name, Value: []byte(`{` + fields[i] + `"pgregent":"1"}`)})
+			items = append(items, dcs.Item{Key: cluster.MembersPrefix + name, Value: []byte(`{` + fields[i] + `"pgregent":"1"}`)})
 		}
 	}
 	return cluster.Decode(items)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -85,7 +86,7 @@ func TestRecordRoundTrip(t *testing.T) {
 func TestRecordHasNoSecrets(t *testing.T) {
 	config := `{"ttl":20,"postgresql":{"parameters":{"archive_command":"KEY=hush push %p"},"recovery_conf":{"primary_conninfo":
 		"password=hush"}},"standby_cluster":{"host":"h","restore_command":"KEY=hush get","archive_cleanup_command":"hush"},"hush":"?"}`
-	c := cluster.Decode([]cluster.Item{{Key: cluster.KeyConfig, Value: []byte(config)},
+	c := cluster.Decode([]dcs.Item{{Key: cluster.KeyConfig, Value: []byte(config)},
 		{Key: cluster.KeyUpgrade, Value: []byte(`{"format":1,"state":"done","author":"hush"}`)},
 		{Key: "members/a", Value: []byte(`{"conn_url":"postgres://u:hush@h:5432/","proxy_url":"postgres://u:hush@h/","state":"running",
 			"pending_restart_reason":{"archive_command":{"old_value":"hush","new_value":"hush"}}}`)}})

@@ -5,13 +5,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // During a bootstrap, the summary does not list every member as waiting for another one.
 func TestSummaryDuringBootstrap(t *testing.T) {
-	s := &clusterView{Cluster: cluster.Decode([]cluster.Item{{Key: cluster.KeyInitialize}})}
+	s := &clusterView{Cluster: cluster.Decode([]dcs.Item{{Key: cluster.KeyInitialize}})}
 	text, healthy := s.summary(overview.Overview{})
 	require.Contains(t, text, "until a member has finished bootstrapping")
 	require.False(t, healthy)
@@ -19,7 +20,7 @@ func TestSummaryDuringBootstrap(t *testing.T) {
 
 // A standby that streams is available, even if commits do not wait for it yet.
 func TestDurabilityWithStreamingStandby(t *testing.T) {
-	c := cluster.Decode([]cluster.Item{
+	c := cluster.Decode([]dcs.Item{
 		{Key: cluster.KeyConfig, Value: []byte(`{"synchronous_mode":true}`)},
 		{Key: cluster.KeyLeader, Value: []byte("pg1")},
 		{Key: cluster.KeySync, Value: []byte(`{"leader":"pg1"}`)},
@@ -60,15 +61,15 @@ func TestWhatCommitsSurvive(t *testing.T) {
 			"made in the remote cluster that this standby cluster replicates from"},
 	} {
 		for writer, version := range map[string]string{"pgregent": `,"pgregent":"1"`, "Patroni": ""} {
-			items := []cluster.Item{{Key: cluster.KeyConfig, Value: []byte("{" + c.config + "}")}}
+			items := []dcs.Item{{Key: cluster.KeyConfig, Value: []byte("{" + c.config + "}")}}
 			if c.leader != "" {
-				items = append(items, cluster.Item{Key: cluster.KeyLeader, Value: []byte(c.leader)})
+				items = append(items, dcs.Item{Key: cluster.KeyLeader, Value: []byte(c.leader)})
 			}
 			if c.sync != "" {
-				items = append(items, cluster.Item{Key: cluster.KeySync, Value: []byte(c.sync)})
+				items = append(items, dcs.Item{Key: cluster.KeySync, Value: []byte(c.sync)})
 			}
 			for _, m := range c.members {
-				items = append(items, cluster.Item{Key: "members/pg" + string(m),
+				items = append(items, dcs.Item{Key: "members/pg" + string(m),
 					Value: []byte(`{"state":"running","version":"4.1.0"` + version + `}`)})
 			}
 			require.Equal(t, c.want, describeDurability(cluster.Decode(items)), "%s, %s", name, writer)

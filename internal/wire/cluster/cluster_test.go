@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -86,7 +87,7 @@ func TestGarbageIsAnError(t *testing.T) {
 }
 
 func TestLookups(t *testing.T) {
-	c := Decode([]Item{{Key: "members/b", Value: []byte(`{}`)},
+	c := Decode([]dcs.Item{{Key: "members/b", Value: []byte(`{}`)},
 		{Key: "members/a", Value: []byte(`{"state":"running"}`)}, {Key: "members/", Value: []byte(`{}`)},
 		{Key: KeyLeader, Value: []byte("a")}, {Key: KeyInitialize, Value: []byte("7711086890896456014")},
 		{Key: "lease", Value: []byte("x")}, {Key: "later", Value: nil}})
@@ -113,9 +114,9 @@ func TestLookups(t *testing.T) {
 
 // TestStatusBeatsOptime checks that the legacy key is used only if there is no `status` key.
 func TestStatusBeatsOptime(t *testing.T) {
-	c := Decode([]Item{{Key: KeyOptime, Value: []byte("5")}, {Key: KeyStatus, Value: []byte(`{"optime":7}`)}})
+	c := Decode([]dcs.Item{{Key: KeyOptime, Value: []byte("5")}, {Key: KeyStatus, Value: []byte(`{"optime":7}`)}})
 	require.EqualValues(t, 7, c.Status.Optime)
-	c = Decode([]Item{{Key: KeyOptime, Value: []byte("5"), Version: 3}})
+	c = Decode([]dcs.Item{{Key: KeyOptime, Value: []byte("5"), Version: 3}})
 	require.EqualValues(t, 5, c.Status.Optime)
 	require.EqualValues(t, 3, c.Status.Version)
 }

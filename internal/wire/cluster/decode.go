@@ -19,14 +19,6 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// Item is a DCS key with its value. Key is relative to the cluster's prefix.
-type Item struct {
-	Key     string
-	Value   []byte
-	Version uint64
-	Session string
-}
-
 // decodeObject decodes value as a JSON object. On failure it sets k.Err and returns nil.
 func (k *Key) decodeObject(name string, value []byte) map[string]any {
 	m, err := pyvalue.ParseJSONObject(value)

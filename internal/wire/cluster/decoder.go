@@ -11,7 +11,7 @@ import (
 
 // Decode decodes the items into a Cluster. It ignores unknown keys. A malformed value yields an empty record with an
 // error. Decode does not panic on any input.
-func Decode(items []Item) Cluster { return new(Decoder).decodeItems(items) }
+func Decode(items []dcs.Item) Cluster { return FromSnapshot(dcs.Snapshot{Items: items}) }
 
 // FromSnapshot is like [Decode] for the items of a DCS snapshot.
 func FromSnapshot(snap dcs.Snapshot) Cluster { return new(Decoder).Decode(snap) }
@@ -23,25 +23,17 @@ type Decoder struct{ cache map[string]cachedItem }
 
 // cachedItem is an item with the function that stores its record in a Cluster. The function is nil for unknown keys.
 type cachedItem struct {
-	item           Item
+	item           dcs.Item
 	storeInCluster func(*Cluster)
 }
 
 // Decode is like [FromSnapshot], but reuses records from the previous call.
 func (d *Decoder) Decode(snap dcs.Snapshot) Cluster {
-	items := make([]Item, len(snap.Items))
-	for i, it := range snap.Items {
-		items[i] = Item{Key: it.Key, Value: it.Value, Version: uint64(it.Version), Session: it.Session}
-	}
-	return d.decodeItems(items)
-}
-
-func (d *Decoder) decodeItems(items []Item) Cluster {
 	var c Cluster
-	seen := make(map[string]cachedItem, len(items))
-	for _, it := range items {
+	seen := make(map[string]cachedItem, len(snap.Items))
+	for _, it := range snap.Items {
 		now, ok := d.cache[it.Key]
-		if !ok || !now.item.equal(it) {
+		if !ok || !isSameItem(now.item, it) {
 			now = cachedItem{it, decodeItem(it)}
 		}
 		seen[it.Key] = now
@@ -57,14 +49,14 @@ func (d *Decoder) decodeItems(items []Item) Cluster {
 	return c
 }
 
-// equal also compares the values, because a DCS that was restored from a backup reuses versions.
-func (it Item) equal(o Item) bool {
-	return it.Key == o.Key && it.Version == o.Version && it.Session == o.Session && bytes.Equal(it.Value, o.Value)
+// isSameItem also compares the values, because a DCS that was restored from a backup reuses versions.
+func isSameItem(a, b dcs.Item) bool {
+	return a.Key == b.Key && a.Version == b.Version && a.Session == b.Session && bytes.Equal(a.Value, b.Value)
 }
 
 // decodeItem decodes one item. It returns nil for an unknown key.
-func decodeItem(it Item) func(*Cluster) {
-	k := Key{Present: true, Version: it.Version, Session: it.Session}
+func decodeItem(it dcs.Item) func(*Cluster) {
+	k := Key{Present: true, Version: uint64(it.Version), Session: it.Session}
 	switch it.Key {
 	case KeyLeader:
 		return func(c *Cluster) { c.Leader = Leader{Key: k, Name: string(it.Value)} }

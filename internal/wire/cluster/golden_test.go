@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -20,7 +21,7 @@ func live(t testing.TB, name string) string {
 }
 
 func decode(key, value string) Cluster {
-	return Decode([]Item{{Key: key, Value: []byte(value), Version: 7, Session: "s"}})
+	return Decode([]dcs.Item{{Key: key, Value: []byte(value), Version: 7, Session: "s"}})
 }
 
 // roundTrip decodes the value of a key and encodes it again. It returns nil if the key has no record of its own.

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
 )
 
 // The values are in the format of Patroni's development branch.
@@ -13,7 +15,7 @@ func TestSitesInKeys(t *testing.T) {
 		status   = `{"optime":5,"retain_slots":["a"],"current_site":"dc1"}`
 		failover = `{"leader":"a","site":"dc2"}`
 	)
-	c := Decode([]Item{{Key: "members/a", Value: []byte(member)}, {Key: "members/b", Value: []byte(`{}`)},
+	c := Decode([]dcs.Item{{Key: "members/a", Value: []byte(member)}, {Key: "members/b", Value: []byte(`{}`)},
 		{Key: KeyStatus, Value: []byte(status)}, {Key: KeyFailover, Value: []byte(failover)}})
 	require.Equal(t, []string{"dc1"}, c.Sites())
 	require.Equal(t, []string{"a"}, c.MembersInSite("dc1"))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -71,10 +72,10 @@ func (c *Cluster) State() *cluster.Cluster {
 	for _, d := range c.Nodes {
 		keys = append(keys, "members/"+d.Name)
 	}
-	var items []cluster.Item
+	var items []dcs.Item
 	for _, key := range keys {
 		if k, err := c.Store.Get(key); err == nil {
-			items = append(items, cluster.Item{Key: key, Value: []byte(k.Value), Version: k.Version, Session: k.Session})
+			items = append(items, dcs.Item{Key: key, Value: []byte(k.Value), Version: dcs.Version(k.Version), Session: k.Session})
 		}
 	}
 	return new(cluster.Decode(items))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -37,7 +38,7 @@ func (a *agent) crashedWALTip() *walRecord {
 		return nil
 	}
 	it := a.store.dcs.item(cluster.KeySync)
-	if cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync.Leader != "" {
+	if cluster.Decode([]dcs.Item{it}).Sync.Leader != "" {
 		return nil
 	}
 	return a.n.disk.walTip

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs"
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -42,7 +43,7 @@ func cancelRollingRestart(n *Node) {
 // RollingRestart returns the record of the current or last rolling restart.
 func (w *World) RollingRestart() cluster.RollingRestart {
 	it := w.store.item(cluster.KeyRollingRestart)
-	return cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).RollingRestart
+	return cluster.Decode([]dcs.Item{it}).RollingRestart
 }
 
 // lowerMaxWALSenders lowers max_wal_senders in the configuration of all nodes.
