@@ -142,6 +142,8 @@ linters:
             - { pkg: github.com/pgregent/pgregent/internal/ops, desc: "a program decides nothing; use ha or ha/admin" }
         commandline:
           files: ["**/cmd/internal/ctl/*.go", "!$test"]
+          list-mode: lax
+          allow: [github.com/pgregent/pgregent/internal/embedded/embeddeddcs]
           deny:
             - { pkg: github.com/pgregent/pgregent/internal/rest, desc: "the command line reaches a cluster through ha/admin" }
             - { pkg: github.com/pgregent/pgregent/internal/wire/api, desc: "the command line reaches a cluster through ha/admin" }
@@ -209,6 +211,7 @@ linters:
             - "**/internal/config/dynconfig/*.go"
             - "**/internal/pg/slotname/*.go"
             - "**/internal/diagnose/incident/*.go"
+            - "**/internal/wire/eventlog/*.go"
             - "**/ha/events/*.go"
             - "**/postgres/wal/*.go"
             - "!$test"
@@ -240,7 +243,7 @@ linters:
     rules:
       - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
       - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
-      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(core|format|wire/cluster|config/dynconfig|pg/slotname|diagnose/incident)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/events|internal/(core|format|wire/cluster|wire/eventlog|config/dynconfig|pg/slotname|diagnose/incident)|postgres/wal)/' }
       - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/testing/sim/' }
       - { linters: [forbidigo], text: "the failover rules know", path-except: '^internal/core/policy/' }
 formatters:

@@ -16,7 +16,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full runs the documented number of seeds and takes hours; short is sized for CI.
 PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/core/lease ./internal/core/fencerules ./internal/core/syncrep ./internal/core/policy ./internal/testing/sim/...
+PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/core/... ./internal/testing/sim/...
 # Tests on real servers, run after the simulation. "make test-all" includes their short form. The timeout applies to
 # each package; onewriter injects more than 1,200 faults, which take about 9 s each.
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 4h ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate

@@ -92,12 +92,11 @@
 //
 // # Packages
 //
-// These packages make up a member and its clients:
+// docs/compatibility.md says which packages are stable. These make up a member and its clients:
 //
 //	ha                     Node: run a member and query its status
 //	ha/events              the entries of a member's event log
 //	ha/fence               the guard process, which stops a primary at its lease deadline
-//	ha/fence/guardapi      the values that an agent and its guard exchange
 //	ha/metrics             a Prometheus collector (separate module)
 //	ha/proxy               a TCP forwarder and a dialer that follow the primary
 //	ha/rest                the options and the server of the REST API
@@ -112,6 +111,7 @@
 //
 //	postgres               the Controller interface and its optional capabilities
 //	postgres/local         a Controller for a local data directory
+//	postgres/local/probe   an optional feature of it; likewise postgres/local/prewarm, restore and upgrade
 //	postgres/backup        the Tool interface and the state of backups; postgres/backup/pgbackrest is a Tool
 //	postgres/wal           LSNs, timelines and timeline histories
 //
@@ -122,7 +122,7 @@
 // These packages support tests:
 //
 //	ha/hatest              an in-memory cluster, for programs that embed a Node or use a Client
-//	dcs/memory             an in-memory Store with fault injection
+//	dcs/memory             an in-memory Store
 //	dcs/dcstest            the conformance suite for Store implementations
 //	postgres/postgrestest  real servers for tests, and the conformance suite for Controllers
 //

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -26,7 +27,8 @@ const modulePath = "github.com/pgregent/pgregent"
 // TestPublicAPINeedsNoInternalType checks that a program outside the repository can name every type that an exported
 // declaration leads to, and read its documentation.
 func TestPublicAPINeedsNoInternalType(t *testing.T) {
-	sources := newSourceImporter(t, load(t))
+	tr := load(t)
+	sources := newSourceImporter(t, tr)
 	var checked, leaks []string
 	for _, importPath := range slices.Sorted(maps.Keys(sources.files)) {
 		if !isPublic(importPath) || sources.files[importPath][0].Name.Name == "main" {
@@ -36,6 +38,13 @@ func TestPublicAPINeedsNoInternalType(t *testing.T) {
 		require.NoError(t, err)
 		checked = append(checked, strings.TrimPrefix(importPath, modulePath+"/"))
 		leaks = append(leaks, findLeaks(pkg, sources.definitions)...)
+	}
+	// A public name is a promise, so the policy must say of each package how firm that is.
+	_, policy, _ := strings.Cut(tr.text["docs/compatibility.md"], "\n## Go API\n")
+	for _, name := range checked {
+		if name != modulePath {
+			assert.Regexp(t, `(?m)^\| (Stable|Experimental) \|.*`+"`"+name+"`", policy, "list %s in docs/compatibility.md", name)
+		}
 	}
 	require.Subset(t, checked, []string{"ha", "ha/metrics", "cmd/daemon", "dcs/etcd", "postgres/local"})
 	if len(leaks) > 0 {
