@@ -53,6 +53,12 @@ var configurations = []configuration{
 		{"R14_votes_after_expiry", "I1"},
 		{"R14_deadline_is_final", "I1"},
 	}},
+	{name: "failsafe-migration", file: "failsafe.pml", defines: []string{"MIGRATION"}, needs: []need{
+		{"R12_no_patroni_consent", "G2"},
+		{"R12_grant_from_unknown", "G2"},
+		{"R12_no_grants_if_marked", "I1"},
+		{"assume_replacement_is_seen", "G2"},
+	}},
 	{name: "synchronous", file: "synchronous.pml", short: true, needs: []need{
 		{"R15_leave", "I5"},
 		{"R15_quorum", "I5"},

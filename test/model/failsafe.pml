@@ -6,6 +6,9 @@
  * Likewise, a round of votes ends before the grant delay of a member that restarted during that round.
  *
  * A restart loses all of a member's grants and votes. Any that were saved could only cause refusals.
+ *
+ * With -DMIGRATION, C can change between pgregent and Patroni. Patroni gives no votes and asks for none. It acquires
+ * the leader key when that has expired, if the key "failsafe", which mirrors the list, names it.
  */
 #include "common.pml"
 
@@ -27,11 +30,20 @@ mtype = {
 	R14_deadline_is_final     /* The guard does not extend a deadline that has passed. */
 }
 
+mtype = {
+	R12_no_patroni_consent,    /* Patroni's consent to POST /failsafe, which a restart loses, is not a grant. */
+	R12_grant_from_unknown,    /* The holder needs a grant from a listed member whose key was missing. */
+	R12_no_grants_if_marked,   /* A list that is marked as having a Patroni member allows no grants. */
+	assume_replacement_is_seen /* Patroni replaces a member only when the holder no longer relies on it to run pgregent. */
+}
+
 #ifndef VERSIONS
 #define VERSIONS 3
 #endif
 #define HOLDER    0
 #define CANDIDATE 1
+#define MIGRANT   2
+#define MARK      16 /* added to a list that has a Patroni member */
 
 /* The record. */
 byte stamp = 1;
@@ -50,7 +62,15 @@ byte roundGrants;
 bool deadlineIsOld = true; /* the deadline counts from before the current version was written */
 bool roundIsOld;           /* the round began before then */
 
+/* The migration. */
+mtype = { pgregentKey, patroniKey, noKey }
+bool runsPatroni;
+mtype seen = pgregentKey; /* C's member key, as A knows it */
+bool outlastsSession;     /* the deadline can be later than the expiry of the leader key */
+bool outlastsRenewal;     /* it will still be so when the renewal in flight is applied */
+
 /* What the holder's guard keeps for the next agent. */
+mtype memoSeen = pgregentKey;
 byte memoStamp = 1;
 byte memoList = EVERYONE;
 byte memoSentList;
@@ -66,15 +86,25 @@ bool expired; /* it has known the current version for a ttl */
 bool polling; /* the current round of votes has not ended */
 byte votes;
 
-#define MAJORITY(l)     (SIZE(l) / 2 + 1)
-#define GRANTED(l)      (SIZE((roundGrants | SET(HOLDER)) & l) + !RULE(R12_majority) >= MAJORITY(l))
-#define ROUND_SUCCEEDED (roundStamp && GRANTED(knownList) && NEED(R12_both_lists, IMPLIES(sentList, GRANTED(sentList))))
-#define ELECTED         (SIZE(votes & list) + !RULE(R13_enough_votes) > SIZE(list) - MAJORITY(list))
+#define IS_MARKED(l) ((l) & MARK)
+#define IS_PATRONI   (me == MIGRANT && runsPatroni)
+#define MAJORITY(l)  (SIZE(l) / 2 + 1)
+#define GRANTS(l)    SIZE((roundGrants | SET(HOLDER)) & l)
 
-#define MAY_GRANT (me != HOLDER && \
+/* Without R12_no_patroni_consent, the holder follows Patroni's own rule: every member of a marked list must agree. */
+#define GRANTED(l) (IS_MARKED(l) && RULE(R12_no_grants_if_marked) -> \
+	!RULE(R12_no_patroni_consent) && GRANTS(l) == SIZE(l) : \
+	GRANTS(l) + !RULE(R12_majority) >= MAJORITY(l))
+#define MAY_RUN_PATRONI (seen == patroniKey || seen == noKey && HAS(knownList, MIGRANT) && RULE(R12_grant_from_unknown))
+#define ROUND_SUCCEEDED (roundStamp && GRANTED(knownList) && \
+	NEED(R12_both_lists, IMPLIES(sentList, GRANTED(sentList))) && \
+	IMPLIES(MAY_RUN_PATRONI, HAS(roundGrants, MIGRANT)))
+#define ELECTED (IS_MARKED(list) || SIZE(votes & list) + !RULE(R13_enough_votes) > SIZE(list) - MAJORITY(list))
+
+#define MAY_GRANT (IS_PATRONI -> !RULE(R12_no_patroni_consent) : me != HOLDER && \
 	NEED(R13_vote_binds, roundStamp > votedOn[me]) && \
 	NEED(R14_grant_delay, !HAS(delayed, me)))
-#define MAY_VOTE (NEED(R13_no_vote_during_grant, !HAS(granting, me)) && \
+#define MAY_VOTE (!IS_PATRONI && NEED(R13_no_vote_during_grant, !HAS(granting, me)) && \
 	NEED(R13_no_vote_while_leader, me != HOLDER) && \
 	NEED(R14_vote_delay, !HAS(justStarted, me)))
 
@@ -93,7 +123,16 @@ inline discardVotes() {
 inline updateMemo() {
 	memoStamp = knownStamp;
 	memoList = knownList;
-	memoSentList = sentList
+	memoSentList = sentList;
+	memoSeen = seen
+}
+
+inline restart(m) {
+	REMOVE(granting, m);
+	votedOn[m] = 0;
+	ADD(justStarted, m);
+	WHEN(HAS(votes, m), ADD(delayed, m));
+	WHEN(m == CANDIDATE, discardVotes())
 }
 
 inline learnRecord() {
@@ -124,11 +163,7 @@ active [MEMBERS] proctype voter() provided (EPOCH_OPEN) {
 		ADD(votes, me) }
 	:: d_step { me != HOLDER ->
 		printf("%c restarts\n", NAME(me));
-		REMOVE(granting, me);
-		votedOn[me] = 0;
-		ADD(justStarted, me);
-		WHEN(HAS(votes, me), ADD(delayed, me));
-		WHEN(me == CANDIDATE, discardVotes()) }
+		restart(me) }
 	:: d_step { HAS(delayed, me) ->
 		printf("%c's grant delay ends\n", NAME(me));
 		REMOVE(delayed, me);
@@ -137,6 +172,10 @@ active [MEMBERS] proctype voter() provided (EPOCH_OPEN) {
 	/* This is a step of the holder. It is here so that it exists once for each member. */
 	:: d_step { !inFlight && knownStamp == stamp && stamp < VERSIONS ->
 		sentList = (knownList ^ SET(me)) | SET(HOLDER);
+		WHEN(seen == noKey && !HAS(knownList, MIGRANT), REMOVE(sentList, MIGRANT));
+		WHEN(seen == patroniKey, sentList = sentList | MARK);
+		WHEN(seen == pgregentKey || !HAS(sentList, MIGRANT), sentList = sentList & ~MARK);
+		outlastsRenewal = false;
 		inFlight = sentList;
 		awaitsResponse = true;
 		WHEN(sentList != knownList && RULE(R11_guard_has_list_first), updateMemo());
@@ -151,6 +190,7 @@ active proctype holder() provided (EPOCH_OPEN) {
 		stamp++;
 		list = inFlight;
 		inFlight = 0;
+		outlastsSession = outlastsRenewal;
 		expired = false;
 		deadlineIsOld = true;
 		roundIsOld = roundStamp != 0;
@@ -169,6 +209,7 @@ active proctype holder() provided (EPOCH_OPEN) {
 		knownStamp = memoStamp;
 		knownList = memoList;
 		sentList = memoSentList;
+		seen = memoSeen;
 		awaitsResponse = false;
 		endRound() }
 	:: d_step {
@@ -181,6 +222,10 @@ active proctype holder() provided (EPOCH_OPEN) {
 		updateMemo();
 		restsOn = roundGrants;
 		deadlineIsOld = roundIsOld;
+#ifdef MIGRATION
+		outlastsSession = true;
+		outlastsRenewal = true;
+#endif
 		endRound() }
 	od
 }
@@ -201,3 +246,32 @@ active proctype candidate() provided (EPOCH_OPEN) {
 		INVARIANT(I1, !serving) }
 	od
 }
+
+#ifdef MIGRATION
+/* A takes C for a pgregent member, or C is a candidate for Patroni while A runs on grants or requests them. */
+#define RELIES_ON_PGREGENT (seen == pgregentKey || memoSeen == pgregentKey || \
+	HAS(list | inFlight, MIGRANT) && (outlastsSession || roundStamp))
+
+active proctype migration() provided (EPOCH_OPEN) {
+	do
+	:: d_step { !runsPatroni && NEED(assume_replacement_is_seen, !RELIES_ON_PGREGENT) ->
+		printf("Patroni replaces pgregent on C\n");
+		runsPatroni = true;
+		restart(MIGRANT) }
+	:: d_step { runsPatroni ->
+		printf("pgregent replaces Patroni on C\n");
+		runsPatroni = false;
+		restart(MIGRANT) }
+	:: d_step {
+		printf("A reads C's member key\n");
+		seen = (runsPatroni -> patroniKey : pgregentKey) }
+	:: d_step { !sentList && knownStamp == stamp ->
+		printf("C had no member key at A's last renewal\n");
+		seen = noKey;
+		updateMemo() }
+	:: d_step { runsPatroni && HAS(list, MIGRANT) && !HAS(granting, MIGRANT) ->
+		printf("the leader key expires, and Patroni acquires it\n");
+		INVARIANT(G2, !(serving && outlastsSession)) }
+	od
+}
+#endif
