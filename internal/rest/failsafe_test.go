@@ -53,8 +53,11 @@ func TestGrantAndVote(t *testing.T) {
 	require.ErrorContains(t, err, "401")
 	require.Len(t, n.votes, 1)
 
-	require.NoError(t, failsaferpc.RequestPatroniFailsafe(t.Context(), client, srv.URL+"/patroni",
-		failsaferpc.PatroniLeader{Name: "p", ConnURL: "postgres://p", APIURL: "http://p/patroni"}))
+	text, code, err := client.Post(t.Context(), srv.URL+"/failsafe",
+		[]byte(`{"name":"p","conn_url":"postgres://p","api_url":"http://p/patroni","slots":null}`))
+	require.NoError(t, err)
+	require.Equal(t, 200, code)
+	require.Equal(t, "Accepted", text)
 	require.Equal(t, []string{"p"}, n.accepted)
 	_, err = failsaferpc.RequestVote(t.Context(), client, "nonsense", q, lease.VoteRequest{})
 	require.ErrorContains(t, err, "api_url")
@@ -72,11 +75,9 @@ func TestInvalidFailsafeResponses(t *testing.T) {
 		require.ErrorContains(t, err, want)
 	}
 	_, err := failsaferpc.RequestVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
-	require.ErrorIs(t, err, failsaferpc.ErrVotingUnsupported)
-	for _, c := range []canned{{"Accepted\n", 200}, {"accepted", 200}, {"Accepted", 202},
-		{"Running as a leader", 500}} {
-		require.Error(t, failsaferpc.RequestPatroniFailsafe(t.Context(), c, "http://a/patroni", failsaferpc.PatroniLeader{}))
-	}
+	require.ErrorContains(t, err, "501")
+	_, err = failsaferpc.RequestGrant(t.Context(), canned{"Accepted", 200}, "http://a/patroni", q, lease.GrantRequest{})
+	require.Error(t, err, "Patroni's consent is not a grant")
 }
 
 type canned struct {

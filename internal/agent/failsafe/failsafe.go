@@ -181,10 +181,11 @@ func (f *Mode) UpdateFromDCS() {
 		v.observeLeaseRecord(id.SystemID, f.store.Upgrade.FormerSystemID(id.SystemID), r.Stamp(), r.FailsafeList().Has(f.self.Name))
 	}
 	if _, open := f.lease.LatestEpoch(); open && (on || len(r.Members) > 0) {
-		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{
-			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.ReachableSince,
+		members, hasPatroni := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{
+			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, HasPatroni: r.HasPatroni,
+			ReachableFor: now - f.store.ReachableSince,
 		})
-		f.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members, Unanimous: unanimous})
+		f.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members, HasPatroni: hasPatroni})
 		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
 		f.lease.SetPossiblePatroniMembers(f.software.possiblePatroniMembers(f.self.Name, r.Members, f.store.Failsafe.Members))
 	}
@@ -248,10 +249,11 @@ func (f *Mode) FailsafeKeyOps(members []string) []dcs.Op {
 func (f *Mode) View(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
 	v := policy.Failsafe{List: r.Members, RoundActive: f.roundActive, SinceRound: now - f.roundStartedAt, Voting: f.voteInProgress,
-		SinceVoteRequest: now - f.votesRequestedAt}
+		SinceVoteRequest: now - f.votesRequestedAt, Suspended: f.lease.GrantsSuspended()}
 	_, open := f.lease.LatestEpoch()
 	v.ListPending = open && !f.lease.FailsafeListConverged()
-	if f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.LastRenewedAt() {
+	hasCurrentRound := f.grantRound != nil && f.grantRound.Epoch == f.lease.Epoch() && f.grantRound.Sent > f.lease.LastRenewedAt()
+	if hasCurrentRound && !v.Suspended {
 		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.grantedBy, f.notGrantedBy, f.grantsNeeded, f.hadQuorum
 	}
 	if b, needed := f.lease.Ballot(f.lease.IsNewCluster()); needed {
@@ -272,26 +274,6 @@ func (f *Mode) VoterStateLost() bool {
 	return f.config.FailsafeMode && !f.Voter().Snapshot().HasJoined()
 }
 
-// recipient is the recipient of a failsafe request. If neither flag is set, its software is unknown.
-type recipient struct {
-	name, url    string
-	runsPatroni  bool // known to run Patroni
-	runsPgregent bool // known to run pgregent
-}
-
-func (f *Mode) recipients(names []string) []recipient {
-	urls := f.lease.MemberAPIURLs()
-	out := make([]recipient, 0, len(names))
-	for _, name := range names {
-		a := recipient{name: name, url: urls[name]}
-		if m, ok := f.store.Member(name); ok {
-			a.runsPatroni, a.runsPgregent = m.Pgregent == "", m.Pgregent != ""
-		}
-		out = append(out, a)
-	}
-	return out
-}
-
 func (f *Mode) newRequest(to string) failsaferpc.Request {
 	return failsaferpc.Request{Scope: f.self.Scope, From: f.self.Name, To: to}
 }
@@ -308,30 +290,23 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 		f.grantedBy, f.notGrantedBy, f.hadQuorum = nil, nil, false // These belong to an earlier DCS outage.
 	}
 	f.grantRound, f.roundStartedAt, f.roundActive = r, sent, true
-	members := f.recipients(r.Members)
-	leader := failsaferpc.PatroniLeader{Name: f.self.Name, ConnURL: f.self.ConnURL, APIURL: f.self.APIURL,
-		Slots: map[string]uint64{}}
-	for name, at := range f.slots.LeaderStatus().Slots {
-		leader.Slots[name] = uint64(at)
-	}
+	urls := f.lease.MemberAPIURLs()
 	f.extendDeadlineOnQuorum(ctx, r)
-	left := len(members)
+	left := len(r.Members)
 	if left == 0 {
 		f.endRound(r)
 		return
 	}
 	limit := min(component.PeerTimeout, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.TTL())-sent, time.Millisecond))
-	for _, m := range members {
+	for _, m := range r.Members {
 		f.host.Go(func() {
 			call, cancel := f.host.WithTimeout(ctx, limit)
 			defer cancel()
-			granted, accepted, reached := f.requestGrant(call, m, leader, r.Request)
+			granted, reached := f.requestGrant(call, m, urls[m], r.Request)
 			f.inbox.Post(func() {
-				f.slots.RecordReceivedLSN(m.name, reached)
+				f.slots.RecordReceivedLSN(m, reached)
 				if granted {
-					r.AddGrant(m.name)
-				} else if accepted {
-					r.AddPatroniConsent(m.name)
+					r.AddGrant(m)
 				}
 				f.extendDeadlineOnQuorum(ctx, r)
 				if left--; left == 0 {
@@ -342,27 +317,17 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 	}
 }
 
-// requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
-func (f *Mode) requestGrant(ctx context.Context, m recipient, leader failsaferpc.PatroniLeader,
-	q lease.GrantRequest) (granted, accepted bool, reached wal.LSN) {
-	var err error
-	if !m.runsPatroni {
-		var a failsaferpc.GrantResponse
-		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.newRequest(m.name), q)
-		if err == nil && !a.Yes {
-			err = errors.New(a.Why)
-		} else if err == nil {
-			return true, false, a.LSN
-		}
+// requestGrant requests a grant from one member. reached is the member's received position if it gave one.
+func (f *Mode) requestGrant(ctx context.Context, member, url string, q lease.GrantRequest) (granted bool, reached wal.LSN) {
+	a, err := failsaferpc.RequestGrant(ctx, f.peers, url, f.newRequest(member), q)
+	if err == nil && !a.Yes {
+		err = errors.New(a.Why)
 	}
-	if m.runsPatroni || errors.Is(err, failsaferpc.ErrVotingUnsupported) && !m.runsPgregent {
-		err = failsaferpc.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
-		if err == nil {
-			return false, true, 0
-		}
+	if err != nil {
+		f.log.Debug("no failsafe grant from member", "peer", member, "error", err)
+		return false, 0
 	}
-	f.log.Debug("no failsafe grant from member", "peer", m.name, "error", err)
-	return false, false, 0
+	return true, a.LSN
 }
 
 // extendDeadlineOnQuorum extends the deadline, once per round, when the round has a quorum. The extension takes effect
@@ -389,9 +354,9 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 
 // cacheRoundState saves the state of a round for View.
 func (f *Mode) cacheRoundState(r *lease.GrantRound) {
-	f.grantedBy = r.ConsentingMembers()
-	f.notGrantedBy = r.MembersWithoutConsent()
-	f.grantsNeeded = len(f.grantedBy) + r.MissingConsents()
+	f.grantedBy = r.GrantingMembers()
+	f.notGrantedBy = r.MembersWithoutGrant()
+	f.grantsNeeded = len(f.grantedBy) + r.MissingGrants()
 }
 
 func (f *Mode) endRound(r *lease.GrantRound) {
@@ -404,7 +369,7 @@ func (f *Mode) endRound(r *lease.GrantRound) {
 		f.hadQuorum = false
 		f.counters["failsafe_rounds_failed_total"]++
 		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
-			"granted", strings.Join(r.ConsentingMembers(), ","), "missing", strings.Join(r.MembersWithoutConsent(), ","))...)
+			"granted", strings.Join(r.GrantingMembers(), ","), "missing", strings.Join(r.MembersWithoutGrant(), ","))...)
 	}
 }
 
@@ -433,18 +398,24 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
 			"voters", strings.Join(b.Members, ","), "refused", len(refused))
 	}
-	for _, m := range f.recipients(b.Members) {
+	urls := f.lease.MemberAPIURLs()
+	for _, m := range b.Members {
+		key, hasKey := f.store.Member(m)
+		runsPatroni := hasKey && key.Pgregent == ""
 		f.host.Go(func() {
 			var a lease.VoterResponse
-			if m.name == f.self.Name {
+			switch {
+			case m == f.self.Name:
 				a = v.HandleVoteRequest(b.Request)
-			} else {
-				a = f.requestVote(ctx, m, b.Request)
+			case runsPatroni:
+				a.Why = "it is a Patroni member"
+			default:
+				a = f.requestVote(ctx, m, urls[m], b.Request)
 			}
 			if a.Yes && f.host.Now()-f.votesRequestedAt > lease.VoteWindow {
 				a = lease.VoterResponse{Why: "its vote arrived too late"}
 			}
-			f.inbox.Post(func() { got(m.name, a) })
+			f.inbox.Post(func() { got(m, a) })
 		})
 	}
 	if left == 0 {
@@ -452,13 +423,10 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 	}
 }
 
-func (f *Mode) requestVote(ctx context.Context, m recipient, q lease.VoteRequest) lease.VoterResponse {
-	if m.runsPatroni {
-		return lease.VoterResponse{Why: "it is a Patroni member"}
-	}
+func (f *Mode) requestVote(ctx context.Context, member, url string, q lease.VoteRequest) lease.VoterResponse {
 	call, cancel := f.host.WithTimeout(ctx, component.PeerTimeout)
 	defer cancel()
-	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.newRequest(m.name), q)
+	a, err := failsaferpc.RequestVote(call, f.peers, url, f.newRequest(member), q)
 	if err != nil {
 		return lease.VoterResponse{Why: "unreachable: " + err.Error()}
 	}

@@ -253,10 +253,7 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 	slices.Sort(names)
 	next.Members = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == f.self.Name })
 	for _, name := range next.Members {
-		m, _ := f.store.Member(name) // A member whose key has expired may run Patroni.
-		// A pgregent leader uses Patroni's request if it believes that Patroni still runs here.
-		mixedClusterLeader := name == record.Holder && record.Unanimous
-		if m.Pgregent == "" || mixedClusterLeader {
+		if m, _ := f.store.Member(name); m.Pgregent == "" { // A member whose key has expired may run Patroni.
 			next.PatroniSenders = append(next.PatroniSenders, name)
 		}
 	}

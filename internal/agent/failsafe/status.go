@@ -14,7 +14,7 @@ func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
 	}
 	list := record.FailsafeList()
 	status := &api.FailsafeStatus{
-		List: list.Members, All: list.Unanimous, Votes: list.VoteQuorum(),
+		List: list.Members, Suspended: v.Suspended, Votes: list.VoteQuorum(),
 		Grants: f.lease.GrantsNeeded(), Required: f.lease.PossiblePatroniMembers(),
 		GrantedTo: v.GrantedTo, GrantLeft: v.GrantRemaining.Seconds(), GrantedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,

@@ -28,7 +28,7 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 	r := Record{
 		Epoch: last + 1, Holder: l.id.Name, Nonce: l.id.Nonce,
 		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: StateHeld,
-		Members: l.record.Members, Unanimous: l.record.Unanimous, Metadata: l.record.Metadata,
+		Members: l.record.Members, HasPatroni: l.record.HasPatroni, Metadata: l.record.Metadata,
 		Incarnations: l.record.Incarnations, RestoredAt: l.record.RestoredAt,
 	}
 	if l.record.Epoch == 0 {

@@ -34,7 +34,7 @@ func maxStamp(a, b Stamp) Stamp {
 }
 
 // FailsafeList returns the record's failsafe list (rule R12).
-func (r Record) FailsafeList() FailsafeList { return FailsafeList{r.Members, r.Unanimous} }
+func (r Record) FailsafeList() FailsafeList { return FailsafeList{r.Members, r.HasPatroni} }
 
 // pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
 type pendingRenewal struct {
@@ -51,16 +51,16 @@ type pendingRenewal struct {
 func (l *Lease) SetDesiredFailsafeList(want FailsafeList) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
-	want.Unanimous = want.Unanimous && len(want.Members) > 0
+	want.HasPatroni = want.HasPatroni && len(want.Members) > 0
 	l.desiredList = &want
 }
 
 // SetPossiblePatroniMembers sets the members that may run Patroni and may acquire the leader key. A Patroni member asks
-// for no votes, so the grants of other members do not stop it. The holder therefore needs the consent of each of these
-// members in addition to a quorum of grants, whatever the record says (R12).
+// for no votes, so the grants of other members do not stop it. The holder therefore needs a grant from each of these
+// members, whatever the record says. Only pgregent gives grants, so a grant settles the doubt (R12).
 func (l *Lease) SetPossiblePatroniMembers(members []string) { l.mayRunPatroni = members }
 
-// PossiblePatroniMembers returns the members whose consent the holder needs in addition to a quorum; see
+// PossiblePatroniMembers returns the members whose grants the holder needs in addition to a quorum; see
 // SetPossiblePatroniMembers. It returns nil if the epoch is closed.
 func (l *Lease) PossiblePatroniMembers() []string {
 	if !l.epochOpen {
@@ -69,15 +69,27 @@ func (l *Lease) PossiblePatroniMembers() []string {
 	return l.mayRunPatroni
 }
 
-// GrantsNeeded returns the least number of members, including the holder, that must consent for it to continue without
-// the DCS. Only the holder knows who may run Patroni, so other members get the quorum of the list.
+// GrantsSuspended reports whether a Patroni member keeps the holder from running on grants (R12). Patroni's consent to
+// POST /failsafe is no substitute for a grant: Patroni forgets it in a restart, and then acquires the leader key.
+//
+// The suspension begins as soon as the holder wants to mark the list, and lasts while a marked list may be in the record.
+func (l *Lease) GrantsSuspended() bool {
+	lists, _ := l.possibleFailsafeLists()
+	if l.epochOpen && l.desiredList != nil {
+		lists = append(lists, *l.desiredList)
+	}
+	return slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.HasPatroni })
+}
+
+// GrantsNeeded returns the least number of grants, including its own, that the holder needs to continue without the
+// DCS. Only the holder knows who may run Patroni, so other members get the quorum of the list.
 func (l *Lease) GrantsNeeded() int {
 	list := l.record.FailsafeList()
 	if !l.epochOpen || len(list.Members) == 0 {
 		return list.GrantQuorum()
 	}
 	r := GrantRound{lists: []FailsafeList{list}, mayRunPatroni: l.mayRunPatroni, grants: map[string]bool{l.id.Name: true}}
-	return 1 + r.MissingConsents()
+	return 1 + r.MissingGrants()
 }
 
 // FailsafeListConverged reports whether the record has the desired list and no change has an unknown outcome.
@@ -137,10 +149,9 @@ type GrantRound struct {
 	// the holder.
 	Members []string
 
-	lists           []FailsafeList
-	mayRunPatroni   []string
-	grants          map[string]bool
-	patroniConsents map[string]bool
+	lists         []FailsafeList
+	mayRunPatroni []string
+	grants        map[string]bool
 }
 
 // ErrNotRenewed indicates that this process has not yet successfully written the record in the current epoch.
@@ -149,10 +160,8 @@ var ErrNotRenewed = errors.New("this process has not renewed the lease yet")
 // ErrNoFailsafeList indicates that the record has no failsafe list, so grants have no effect.
 var ErrNoFailsafeList = errors.New("the lease record has no failsafe member list")
 
-// patroniMinTTL is the minimum time for which a Patroni member honors its consent. Patroni uses the configured ttl
-// instead of the requested one, and accepts no ttl below this value. The configuration may have changed since the
-// holder last read it.
-const patroniMinTTL = 20 * time.Second
+// ErrGrantsSuspended indicates that the cluster has a Patroni member; see GrantsSuspended.
+var ErrGrantsSuspended = errors.New("failsafe grants are suspended while a member runs Patroni")
 
 // StartGrantRound starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl
 // is the maximum duration of a grant.
@@ -170,13 +179,13 @@ func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	if !l.knowsPendingRenewals() {
 		return nil, ErrNotRenewed
 	}
-	lists, least := l.possibleFailsafeLists()
-	if len(l.mayRunPatroni) > 0 || slices.ContainsFunc(lists, func(list FailsafeList) bool { return list.Unanimous }) {
-		least = min(least, patroniMinTTL)
+	if l.GrantsSuspended() {
+		return nil, ErrGrantsSuspended
 	}
+	lists, least := l.possibleFailsafeLists()
 	r := &GrantRound{
 		Sent: sent, Epoch: l.epoch, lists: lists, mayRunPatroni: l.mayRunPatroni,
-		grants: map[string]bool{l.id.Name: true}, patroniConsents: map[string]bool{},
+		grants: map[string]bool{l.id.Name: true},
 		Request: GrantRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
 			TTL: Seconds(min(ttl, least))},
 	}
@@ -187,7 +196,7 @@ func (l *Lease) StartGrantRound(sent, ttl time.Duration) (*GrantRound, error) {
 	return r, nil
 }
 
-// participants returns the members whose consent matters in this round, in ascending order.
+// participants returns the members whose grants matter in this round, in ascending order.
 func (r *GrantRound) participants() []string {
 	all := slices.Clone(r.mayRunPatroni)
 	for _, list := range r.lists {
@@ -200,68 +209,37 @@ func (r *GrantRound) participants() []string {
 // AddGrant records a member's grant (R12).
 func (r *GrantRound) AddGrant(member string) { r.grants[member] = true }
 
-// AddPatroniConsent records the consent of a Patroni member, which gives no grants. It counts toward the quorum
-// only in unanimous lists.
-func (r *GrantRound) AddPatroniConsent(member string) { r.patroniConsents[member] = true }
-
-// HasQuorum reports whether the round has a quorum of grants in every list that may be in effect, and the consent of
+// HasQuorum reports whether the round has a quorum of grants in every list that may be in effect, and a grant from
 // every member that may run Patroni.
-func (r *GrantRound) HasQuorum() bool { return r.MissingConsents() == 0 }
+func (r *GrantRound) HasQuorum() bool { return r.MissingGrants() == 0 }
 
-// MissingConsents returns the least number of further members that must consent.
-func (r *GrantRound) MissingConsents() int {
-	n := r.countWithoutConsent(r.mayRunPatroni)
-	for _, list := range r.lists {
-		// A member that is not in the list does not count toward its quorum.
-		unlisted := slices.DeleteFunc(slices.Clone(r.mayRunPatroni), list.Has)
-		n = max(n, list.GrantQuorum()-r.countGrants(list)+r.countWithoutConsent(unlisted))
-	}
-	return n
-}
+// MissingGrants returns the least number of further grants that the round needs.
+func (r *GrantRound) MissingGrants() int { return r.missingGrants(r.lists, r.mayRunPatroni) }
 
-func (r *GrantRound) hasConsent(member string) bool {
-	return r.grants[member] || r.patroniConsents[member]
-}
-
-// countWithoutConsent returns how many of the members have not consented.
-func (r *GrantRound) countWithoutConsent(members []string) int {
-	n := 0
-	for _, m := range members {
-		if !r.hasConsent(m) {
-			n++
-		}
-	}
-	return n
-}
-
-func (r *GrantRound) hasQuorumIn(lists []FailsafeList) bool {
+func (r *GrantRound) missingGrants(lists []FailsafeList, mayRunPatroni []string) int {
+	required := r.withoutGrant(mayRunPatroni)
+	n := len(required)
 	for _, list := range lists {
-		if len(list.Members) == 0 || r.countGrants(list) < list.GrantQuorum() {
-			return false
-		}
-	}
-	return true
-}
-
-func (r *GrantRound) countGrants(list FailsafeList) int {
-	n := 0
-	for _, m := range list.Members {
-		if r.grants[m] || list.Unanimous && r.patroniConsents[m] {
-			n++
-		}
+		granted := len(list.Members) - len(r.withoutGrant(list.Members))
+		// A member that is not in the list does not count toward its quorum.
+		unlisted := slices.DeleteFunc(slices.Clone(required), list.Has)
+		n = max(n, list.GrantQuorum()-granted+len(unlisted))
 	}
 	return n
 }
 
-// ConsentingMembers returns the members that consented, including the holder.
-func (r *GrantRound) ConsentingMembers() []string { return r.membersByConsent(true) }
-
-// MembersWithoutConsent returns the members that have not consented so far.
-func (r *GrantRound) MembersWithoutConsent() []string { return r.membersByConsent(false) }
-
-func (r *GrantRound) membersByConsent(yes bool) []string {
-	return slices.DeleteFunc(r.participants(), func(m string) bool { return r.hasConsent(m) != yes })
+// withoutGrant returns those of the members that have given no grant.
+func (r *GrantRound) withoutGrant(members []string) []string {
+	return slices.DeleteFunc(slices.Clone(members), func(m string) bool { return r.grants[m] })
 }
+
+// GrantingMembers returns the members that gave a grant, including the holder.
+func (r *GrantRound) GrantingMembers() []string {
+	return slices.DeleteFunc(r.participants(), func(m string) bool { return !r.grants[m] })
+}
+
+// MembersWithoutGrant returns the members that have given no grant so far.
+func (r *GrantRound) MembersWithoutGrant() []string { return r.withoutGrant(r.participants()) }
 
 // FinishGrantRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the
 // deadline. It returns the deadline to pass to the guard, or 0 if there is no extension.
@@ -276,7 +254,7 @@ func (l *Lease) FinishGrantRound(r *GrantRound) (deadline time.Duration) {
 		return 0
 	}
 	lists, ttl := l.possibleFailsafeLists()
-	if !r.HasQuorum() || !r.hasQuorumIn(lists) || r.countWithoutConsent(l.mayRunPatroni) > 0 {
+	if !r.HasQuorum() || r.missingGrants(lists, l.mayRunPatroni) > 0 || l.GrantsSuspended() {
 		return 0
 	}
 	until := r.Sent + Validity(min(ttl, time.Duration(r.Request.TTL)))
@@ -325,7 +303,7 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	case !l.failsafeEnabled, !l.hasObserved, isNewCluster, l.evidence == EvidenceUnanimous:
 		return Ballot{}, false
 	case l.recordItem.Version == dcs.Absent || l.recordErr != nil:
-		// Without a record, the members in the failsafe key vote. That key does not say whether the list is unanimous,
+		// Without a record, the members in the failsafe key vote. That key does not say whether the list is marked,
 		// so the larger quorum of votes applies. The holder is unknown too, so the voters promise to refuse grants for
 		// every epoch that this node knows. A member that knows a later epoch does not vote.
 		b.Request.Stamp = Stamp{l.highestEpoch(), math.MaxUint64}

@@ -22,18 +22,16 @@ func TestQuorums(t *testing.T) {
 		}
 		l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n]}
 		require.Equal(t, want, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members", n)
-		l.Unanimous = true
-		require.Equal(t, [2]int{n, 1}, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members, all", n)
+		l.HasPatroni = true
+		require.Equal(t, 1, l.VoteQuorum(), "%d members, with Patroni", n)
 	}
 	// Every grant quorum intersects every vote quorum.
 	for n := 1; n <= 5; n++ {
-		for _, all := range []bool{false, true} {
-			l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n], Unanimous: all}
+			l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n]}
 			for p := range uint(1 << n) {
 				for v := range uint(1 << n) {
 					if bits.OnesCount(p) >= l.GrantQuorum() && bits.OnesCount(v) >= l.VoteQuorum() {
 						require.NotZero(t, p&v)
-					}
 				}
 			}
 		}
@@ -83,11 +81,11 @@ func TestListChangesOneAtATime(t *testing.T) {
 	}
 	step(lease.FailsafeList{Members: []string{"h", "b", "a"}})
 	step(lease.FailsafeList{Members: []string{"c", "h", "b"}})
-	step(lease.FailsafeList{Members: []string{"b", "c", "h", "p"}, Unanimous: true})
+	step(lease.FailsafeList{Members: []string{"b", "c", "h", "p"}, HasPatroni: true})
 	step(lease.FailsafeList{Members: []string{"b", "c", "h"}})
 	step(lease.FailsafeList{})
 	require.Equal(t, []string{
-		"h", "a, h", "a, b, h", "a, b, c, h", "b, c, h", "b, c, h, p (all)", "b, c, h", "c, h", "h", "",
+		"h", "a, h", "a, b, h", "a, b, c, h", "b, c, h", "b, c, h, p (with Patroni)", "b, c, h", "c, h", "h", "",
 	}, seen)
 }
 
@@ -103,11 +101,9 @@ func TestGrantsExtendDeadline(t *testing.T) {
 	clock.Advance(time.Second)
 	require.Zero(t, h.lease.FinishGrantRound(r), "one grant of three is not a quorum")
 	require.Equal(t, before, h.lease.Deadline())
-	r.AddPatroniConsent("x")
-	require.Zero(t, h.lease.FinishGrantRound(r), "a Patroni member's consent does not count in a majority list")
 	r.AddGrant("k")
 	require.True(t, r.HasQuorum())
-	require.Equal(t, []string{"h", "k", "x"}, r.ConsentingMembers())
+	require.Equal(t, []string{"h", "k"}, r.GrantingMembers())
 	require.Equal(t, sent+lease.Validity(ttl), h.lease.FinishGrantRound(r), "the deadline counts from before the first request")
 	require.Zero(t, h.lease.FinishGrantRound(r), "settling a round twice must not extend the deadline")
 	r2, err := h.lease.StartGrantRound(clock.Now(), 3*time.Second)
@@ -158,10 +154,10 @@ func TestUnconfirmedListWriteCountsBothLists(t *testing.T) {
 		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"h", "k"}}, []string{"c"}, false},
 		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"h", "k"}}, []string{"k"}, true},
 		{lease.FailsafeList{Members: []string{"h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}}, []string{"c"}, false},
-		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: true},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, HasPatroni: true},
 			[]string{"k"}, false},
-		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: true},
-			[]string{"c", "k"}, true},
+		{lease.FailsafeList{Members: []string{"c", "h", "k"}}, lease.FailsafeList{Members: []string{"c", "h", "k"}, HasPatroni: true},
+			[]string{"c", "k"}, false},
 		{lease.FailsafeList{Members: []string{"h"}}, lease.FailsafeList{}, []string{"c", "k"}, false},
 	} {
 		for _, performed := range []bool{false, true} {
@@ -295,25 +291,55 @@ func TestFailsafeOff(t *testing.T) {
 	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 }
 
-// Patroni remembers a leader for its own configured ttl, whatever the holder requests. During a DCS outage, the holder
-// cannot know that an operator has just lowered it.
-func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
-	for unanimous, want := range map[bool]time.Duration{false: time.Minute, true: 20 * time.Second} {
-		clock, h, _ := holding(t, "c", "h", "k")
-		h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
-		for range 3 { // the list, and the ttl of the one before it
-			_, err := h.renew(time.Minute)
-			require.NoError(t, err)
-			h.observe()
-		}
-		r, err := h.lease.StartGrantRound(clock.Now(), time.Minute)
-		require.NoError(t, err)
-		require.Equal(t, lease.Seconds(want), r.Request.TTL)
+// A holder does not run on grants from the moment it knows of a Patroni member until a renewal has removed the mark.
+func TestPatroniMemberSuspendsGrants(t *testing.T) {
+	clock, h, _ := holding(t, "c", "h", "k")
+	members := []string{"c", "h", "k"}
+	requireSuspended := func(why string) {
+		t.Helper()
+		_, err := h.lease.StartGrantRound(clock.Now(), ttl)
+		require.ErrorIs(t, err, lease.ErrGrantsSuspended, why)
+	}
+	clock.Advance(time.Second)
+	r, err := h.lease.StartGrantRound(clock.Now(), ttl)
+	require.NoError(t, err)
+	r.AddGrant("c")
+	r.AddGrant("k")
+
+	h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members, HasPatroni: true})
+	require.Zero(t, h.lease.FinishGrantRound(r), "the Patroni member appeared during the round")
+	requireSuspended("the mark is not written yet")
+	_, err = h.renew(ttl)
+	require.NoError(t, err)
+	h.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members})
+	requireSuspended("the record still has the mark")
+
+	_, err = h.renew(ttl)
+	require.NoError(t, err)
+	_, err = h.lease.StartGrantRound(clock.Now(), ttl)
+	require.NoError(t, err)
+}
+
+// The mark is stored under the name "unanimous". If it were overlooked, the holder would run on a majority of grants
+// while a candidate needs only its own vote.
+func TestStoredPatroniMarkSuspendsGrants(t *testing.T) {
+	const record = `{"format":1,"epoch":1,"holder":"h","nonce":"n","ttl":8,"state":"held","members":["h","k","p"]`
+	for name, c := range map[string]struct{ record, pending string }{
+		"record":  {record + `,"unanimous":true}`, `[]`},
+		"pending": {record + `}`, `[{"replaced_version":1,"list":{"Members":["h","k","p"],"Unanimous":true},"ttl":8000000000}]`},
+	} {
+		memo := lease.FailsafeMemo{Record: []byte(c.record), Version: 1}
+		require.NoError(t, json.Unmarshal([]byte(c.pending), &memo.Pending))
+		l := lease.NewLease(lease.Identity{Name: "h", Nonce: "n"})
+		l.ResumeEpoch(1, true, time.Second)
+		l.ResumeFromFailsafeMemo(memo, 0)
+		_, err := l.StartGrantRound(0, ttl)
+		require.ErrorIs(t, err, lease.ErrGrantsSuspended, name)
 	}
 }
 
 // A Patroni member asks for no votes, so a quorum without it does not suffice. p is in the failsafe key only.
-func TestPossiblePatroniMembersMustConsent(t *testing.T) {
+func TestPossiblePatroniMembersMustGrant(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
 	h.lease.SetPossiblePatroniMembers([]string{"p", "x"})
 	clock.Advance(time.Second)
@@ -323,19 +349,19 @@ func TestPossiblePatroniMembersMustConsent(t *testing.T) {
 	require.Equal(t, 3, h.lease.GrantsNeeded())
 
 	r.AddGrant("k")
-	require.Equal(t, 2, r.MissingConsents())
-	r.AddPatroniConsent("x")
-	require.Equal(t, []string{"p"}, r.MembersWithoutConsent())
+	require.Equal(t, 2, r.MissingGrants())
+	r.AddGrant("x")
+	require.Equal(t, []string{"p"}, r.MembersWithoutGrant())
 	require.Zero(t, h.lease.FinishGrantRound(r))
 
-	r.AddPatroniConsent("p")
+	r.AddGrant("p")
 	h.lease.SetPossiblePatroniMembers([]string{"p", "q", "x"})
 	require.Zero(t, h.lease.FinishGrantRound(r), "q appeared during the round")
 	h.lease.SetPossiblePatroniMembers([]string{"p", "x"})
 	require.Equal(t, r.Sent+lease.Validity(ttl), h.lease.FinishGrantRound(r))
 }
 
-// The consent of a member that is not in the list is needed in addition to the quorum.
+// The grant of a member that is not in the list is needed in addition to the quorum.
 func TestUnlistedPatroniMemberAddsToQuorum(t *testing.T) {
 	_, h, _ := holding(t, "h", "k", "x")
 	require.Equal(t, 2, h.lease.GrantsNeeded())

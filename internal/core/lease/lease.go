@@ -212,7 +212,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	if len(next.Members) == 0 {
 		next.Members = nil // matches the decoded form
 	}
-	r.Members, r.Unanimous = next.Members, next.Unanimous
+	r.Members, r.HasPatroni = next.Members, next.HasPatroni
 	step := Step{Sent: sent, kind: stepRenew, record: r, session: session}
 	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
@@ -293,7 +293,7 @@ func (s *Step) updateTxnRecord() error {
 
 // MarkBootstrapFailed marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
 func (s *Step) MarkBootstrapFailed() error {
-	s.record.Void, s.record.Metadata, s.record.Members, s.record.Unanimous = true, nil, nil, false
+	s.record.Void, s.record.Metadata, s.record.Members, s.record.HasPatroni = true, nil, nil, false
 	return s.updateTxnRecord()
 }
 

@@ -9,26 +9,25 @@ import (
 // candidate. An empty list means that failsafe mode is off, so grants have no effect and no votes are needed.
 //
 // Safety (R12, R13): for a list of n > 0 members, GrantQuorum + VoteQuorum = n + 1. So the two quorums always share a
-// member, which refuses whichever request comes second.
+// member, which refuses whichever request comes second. A list with a Patroni member allows no grants at all.
 type FailsafeList struct {
 	Members []string // sorted
-	// Unanimous indicates that the list contains a Patroni member, which never votes, so all members must consent.
-	Unanimous bool
+	// HasPatroni marks a list that contains a Patroni member. The guard's memo stores it under an older name.
+	HasPatroni bool `json:"Unanimous"`
 }
 
-// GrantQuorum returns the number of grants that a holder needs, including its own: a majority, or all if the list is
-// unanimous.
+// GrantQuorum returns the number of grants that a holder needs, including its own.
 func (l FailsafeList) GrantQuorum() int {
-	if l.Unanimous {
-		return len(l.Members)
-	}
 	return len(l.Members)/2 + 1
 }
 
 // VoteQuorum returns the number of votes that a candidate needs, including its own. It is 0 for an empty list.
+//
+// Patroni members never vote, so a candidate among them could not reach the usual quorum. It needs only its own vote.
+// That also covers a holder that an older build runs, which accepted such a list if all members agreed.
 func (l FailsafeList) VoteQuorum() int {
-	if len(l.Members) == 0 {
-		return 0
+	if l.HasPatroni {
+		return 1
 	}
 	return len(l.Members) - l.GrantQuorum() + 1
 }
@@ -38,18 +37,18 @@ func (l FailsafeList) Has(member string) bool { return slices.Contains(l.Members
 
 // Equal reports whether two lists have the same members and quorums.
 func (l FailsafeList) Equal(o FailsafeList) bool {
-	return l.Unanimous == o.Unanimous && slices.Equal(l.Members, o.Members)
+	return l.HasPatroni == o.HasPatroni && slices.Equal(l.Members, o.Members)
 }
 
 func (l FailsafeList) String() string {
-	if l.Unanimous {
-		return strings.Join(l.Members, ", ") + " (all)"
+	if l.HasPatroni {
+		return strings.Join(l.Members, ", ") + " (with Patroni)"
 	}
 	return strings.Join(l.Members, ", ")
 }
 
 // stepToward returns the list after one step toward want, which adds or removes one member (R12). Additions come first,
-// so that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the
+// so that the list is never smaller than necessary. self is added first and removed last. HasPatroni is set with the
 // first step and cleared with the last.
 func (l FailsafeList) stepToward(want FailsafeList, self string) FailsafeList {
 	missing := func(from, in FailsafeList) (m string, found bool) {
@@ -71,7 +70,7 @@ func (l FailsafeList) stepToward(want FailsafeList, self string) FailsafeList {
 	} else if drop, exists := missing(l, want); exists {
 		next.Members = slices.DeleteFunc(next.Members, func(m string) bool { return m == drop })
 	}
-	next.Unanimous = want.Unanimous || l.Unanimous && !slices.Equal(next.Members, want.Members)
-	next.Unanimous = next.Unanimous && len(next.Members) > 0
+	next.HasPatroni = want.HasPatroni || l.HasPatroni && !slices.Equal(next.Members, want.Members)
+	next.HasPatroni = next.HasPatroni && len(next.Members) > 0
 	return next
 }

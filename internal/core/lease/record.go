@@ -77,11 +77,11 @@ type Record struct {
 	// expire.
 	Paused  bool     `json:"paused,omitempty"`
 	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), sorted
-	// Unanimous indicates that the list contains a Patroni member, so all members must consent (rule R12). It is stored
-	// in the record because holder and candidate must use the same quorums.
-	Unanimous bool   `json:"unanimous,omitempty"`
-	State     string `json:"state"`
-	Proof     string `json:"proof,omitempty"` // set if State is StateReleased
+	// HasPatroni marks a list that contains a Patroni member, so that the holder cannot run on grants (rule R12). It is in
+	// the record because the candidate's quorum depends on it. The JSON name dates from when all members had to agree.
+	HasPatroni bool   `json:"unanimous,omitempty"`
+	State      string `json:"state"`
+	Proof      string `json:"proof,omitempty"` // set if State is StateReleased
 	// WritableAt is when the holder last saw its server accept writes, in Unix milliseconds, or 0. Only reports use it.
 	WritableAt int64 `json:"writable_at,omitempty"`
 	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.

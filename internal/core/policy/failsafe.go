@@ -15,6 +15,8 @@ import (
 // therefore needs their votes to acquire an expired lease.
 type Failsafe struct {
 	List []string // the members that give grants and votes; if empty, grants are void and no votes are needed
+	// Suspended reports that the cluster has a Patroni member, so the lease holder cannot run on grants.
+	Suspended bool
 
 	// State of the lease holder.
 	ListPending  bool          // the list in the record differs from the desired list
@@ -74,20 +76,20 @@ type FailsafeListLeader struct {
 	Self           string
 	VoterStateLost bool          // the leader lost its voter state
 	List           []string      // the list in the record; see FailsafeRemovalDelay
-	Unanimous      bool          // List is unanimous
+	HasPatroni     bool          // List is marked as containing a Patroni member
 	ReachableFor   time.Duration // how long the DCS has been reachable
 }
 
 // FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
-// and can give grants. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members
-// must give a grant, if it contains a Patroni member.
+// and can give grants or runs Patroni. The list is empty if failsafe mode is off. Patroni members are listed because
+// Patroni promotes only members that are in the failsafe key, which mirrors the list.
 //
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
 // So does a member whose disk has failed, because its agent could not start again.
 //
 // A leader that has lost its saved grants and votes also leaves the list, because it might break a promise that it has
 // forgotten. It can rejoin after reading a record that does not list it.
-func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) (members []string, unanimous bool) {
+func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) (members []string, hasPatroni bool) {
 	if !d.FailsafeMode {
 		return nil, false
 	}
@@ -96,7 +98,7 @@ func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) 
 	}
 	for _, name := range h.List {
 		if _, ok := c.Member(name); !ok && name != h.Self && h.ReachableFor < FailsafeRemovalDelay(d) {
-			members, unanimous = append(members, name), unanimous || h.Unanimous
+			members, hasPatroni = append(members, name), hasPatroni || h.HasPatroni
 		}
 	}
 	self := h.Self
@@ -108,10 +110,10 @@ func FailsafeList(c cluster.Cluster, d dynconfig.Dynamic, h FailsafeListLeader) 
 			continue
 		}
 		members = append(members, m.Name)
-		unanimous = unanimous || m.Pgregent == ""
+		hasPatroni = hasPatroni || m.Pgregent == ""
 	}
 	slices.Sort(members)
-	return members, unanimous
+	return members, hasPatroni
 }
 
 // FailsafeURLs returns the value of the failsafe key for a list: the API URL of each member. A member whose key is gone

@@ -155,6 +155,10 @@ func addFailsafeGrantRequest(v View, c Config, d Decision) Decision {
 	if !c.Dynamic.FailsafeMode || len(f.List) == 0 || c.Dynamic.Pause {
 		return d
 	}
+	if f.Suspended {
+		d.Detail += "; failsafe grants are suspended while a member runs Patroni"
+		return d
+	}
 	pause := v.Lease.RenewEvery / 2
 	if !f.Extended {
 		pause = min(pause, grantRetryInterval)

@@ -120,24 +120,26 @@ func describeArchive(c cluster.Cluster) string {
 
 // describeFailsafe describes how many members must agree in failsafe mode, according to the leader or, failing that,
 // any member that responded.
-func describeFailsafe(leader string, statuses []api.PollResult) string {
+func describeFailsafe(c cluster.Cluster, statuses []api.PollResult) string {
+	if c.HasPatroniLeader() && c.Config.FailsafeMode {
+		return "on; during a DCS outage, the Patroni leader needs the consent of all members"
+	}
 	var f *api.FailsafeStatus
 	for _, a := range statuses {
-		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == leader) {
+		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == c.Leader.Name) {
 			f = p.Failsafe
 		}
 	}
 	if f == nil || len(f.List) == 0 {
 		return "off; during a DCS outage, the leader is demoted when its lease expires"
 	}
-	grantors := "from "
-	if f.All {
-		grantors = "(all members, because one runs Patroni) from "
+	if f.Suspended {
+		return "suspended; " + GrantsSuspended + "; " + GrantsSuspendedRemedy
 	}
 	members := slices.Concat(f.List, f.Required)
 	slices.Sort(members)
-	grantors += strings.Join(slices.Compact(members), ", ")
-	if !f.All && len(f.Required) > 0 {
+	grantors := "from " + strings.Join(slices.Compact(members), ", ")
+	if len(f.Required) > 0 {
 		grantors += fmt.Sprintf(", including %s, which may run Patroni", strings.Join(f.Required, " and "))
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s, unless it "+

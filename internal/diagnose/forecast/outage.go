@@ -16,6 +16,12 @@ import (
 // remedyRestoreDCS is the remedy for a DCS outage.
 const remedyRestoreDCS = "restore the DCS"
 
+// The effect of a Patroni member on failsafe mode under a pgregent leader (rule R12), and its remedy.
+const (
+	GrantsSuspended       = "a DCS outage stops writes while a member runs Patroni, despite failsafe_mode"
+	GrantsSuspendedRemedy = "replace Patroni with pgregent on the remaining members"
+)
+
 // disconnectTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
 const disconnectTime = 400 * time.Millisecond
 
@@ -120,10 +126,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 		return false
 	}
 	for _, o := range w.reachableFrom(s.Member) {
-		switch {
-		case o.peer.Patroni:
-			round.AddPatroniConsent(o.Member)
-		case o.wouldGrantToLeaseHolder():
+		if o.wouldGrantToLeaseHolder() {
 			round.AddGrant(o.Member)
 		}
 	}
@@ -151,8 +154,10 @@ func (w *simulation) describeMissingGrants() string {
 		return "failover is impossible without a working DCS"
 	case len(l.Members) == 0:
 		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
+	case l.HasPatroni && !w.beforeFailure.HasPatroniLeader():
+		return GrantsSuspended + "; " + GrantsSuspendedRemedy
 	case len(required) > 0 && len(l.Members)-len(missing) >= l.GrantQuorum():
-		return "without the DCS, the leader needs the consent of every member that may run Patroni; missing: " +
+		return "without the DCS, the leader needs a grant from every member that may run Patroni; missing: " +
 			strings.Join(required, ", ")
 	case len(missing) == 0:
 		return "the leader cannot continue without the DCS"

@@ -72,7 +72,7 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 	s.candidates = s.simulation.evaluateCandidates()
 	o := overview.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailoverTime(), Archive: describeArchive(s.Cluster),
-		Failsafe: describeFailsafe(s.Leader.Name, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
+		Failsafe: describeFailsafe(s.Cluster, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []overview.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
 	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {

@@ -441,7 +441,7 @@ func (s *simMember) failsafeStatus() api.FailsafeStatus {
 	return api.FailsafeStatus{}
 }
 
-// wouldGrantToLeaseHolder reports whether a pgregent member would give the current lease holder a grant.
+// wouldGrantToLeaseHolder reports whether the member would give the current lease holder a grant.
 func (s *simMember) wouldGrantToLeaseHolder() bool {
-	return !s.failsafeStatus().NoVote && !s.failsafeStatus().RefusesHolder
+	return !s.peer.Patroni && !s.failsafeStatus().NoVote && !s.failsafeStatus().RefusesHolder
 }

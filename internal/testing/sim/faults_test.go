@@ -189,7 +189,7 @@ func codeBugs() []codeBug {
 			"if keepsStandbyNames = false; (n.store.Sync.Leader != \"\"", scenario("failsafe_primary_crashes_sync_key_in_doubt.txt")},
 		{"a primary starts on a sync key that a late write replaces", "internal/agent/start.go",
 			"crashedInOutage || n.syncRep.KeyMayBeOutdated()", "crashedInOutage", scenario("primary_crashes_before_late_sync_key_write.txt")},
-		{"a member that may run Patroni need not consent", "internal/core/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
+		{"a member that may run Patroni need not give a grant", "internal/core/lease/failsafe.go", "{ l.mayRunPatroni = members }", "{}",
 			scenario("failsafe_listed_member_runs_patroni.txt")},
 		{"a member without voter state votes at once", "internal/core/lease/voter.go", "q.TTL <= 0 || forgottenGrantLeft > 0", "false",
 			scenario("failsafe_voter_state_lost_after_grant.txt")},

@@ -144,7 +144,7 @@ func (p *PgregentStatus) WALHistory() wal.History {
 // from members that have no active grant.
 type FailsafeStatus struct {
 	List      []string `json:"list"`                 // the members that give grants and votes
-	All       bool     `json:"all,omitempty"`        // List includes a Patroni member, so all must give a grant
+	Suspended bool     `json:"suspended,omitempty"`  // a member runs Patroni, so the leader cannot run on grants
 	Grants    int      `json:"grants"`               // grants that a leader needs without the DCS, including its own
 	Votes     int      `json:"votes"`                // votes that a candidate needs, including its own
 	GrantedTo string   `json:"granted_to,omitempty"` // the member that holds this node's grant
@@ -153,7 +153,7 @@ type FailsafeStatus struct {
 	// VotesWithoutState reports whether the member votes although it has lost its record of grants. It does so once its
 	// agent has run for a ttl, when any forgotten grant has expired (rule R14).
 	VotesWithoutState bool `json:"votes_without_state,omitempty"`
-	// Required lists the members that may run Patroni. The leader needs the consent of each, whatever the quorum of
+	// Required lists the members that may run Patroni. The leader needs a grant from each, whatever the quorum of
 	// List. Only the leader reports them, and includes them in Grants.
 	Required []string `json:"required,omitempty"`
 	// GrantLeft is the number of seconds until the grant to GrantedTo expires. The member does not vote until then.

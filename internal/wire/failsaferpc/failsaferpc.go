@@ -1,11 +1,10 @@
-// Package failsaferpc defines the messages that members exchange in failsafe mode, and sends them: pgregent's grant and
-// vote requests (lease rules R12 and R13) and Patroni's POST /failsafe. Package rest serves the other side.
+// Package failsaferpc defines the messages that members exchange in failsafe mode, and sends the grant and vote requests
+// (lease rules R12 and R13). Package rest serves them, and Patroni's POST /failsafe, which pgregent never sends.
 package failsaferpc
 
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -66,10 +65,6 @@ type Poster interface {
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 }
 
-// ErrVotingUnsupported indicates that a member does not support grant and vote requests because it does not run
-// pgregent.
-var ErrVotingUnsupported = errors.New("the member does not support failsafe grants and votes")
-
 // RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestGrant(ctx context.Context, p Poster, apiURL string, q Request, r lease.GrantRequest) (GrantResponse, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
@@ -97,8 +92,6 @@ func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) 
 	switch {
 	case err != nil:
 		return GrantResponse{}, err
-	case code == http.StatusNotFound || code == http.StatusNotImplemented:
-		return GrantResponse{}, ErrVotingUnsupported
 	case code != http.StatusOK:
 		return GrantResponse{}, fmt.Errorf("%s: %d %.200s", u, code, text)
 	}
@@ -108,21 +101,4 @@ func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) 
 	}
 	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why,
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil
-}
-
-// RequestPatroniFailsafe sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
-func RequestPatroniFailsafe(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
-	b, err := json.Marshal(leader)
-	if err != nil {
-		return err
-	}
-	u, err := api.EndpointURL(apiURL, "/failsafe")
-	if err != nil {
-		return err
-	}
-	text, code, err := p.Post(ctx, u, b)
-	if err == nil && (code != http.StatusOK || text != PatroniAcceptedBody) {
-		err = fmt.Errorf("%s: %d %.200s", u, code, text)
-	}
-	return err
 }

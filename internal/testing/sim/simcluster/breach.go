@@ -57,6 +57,8 @@ type breachState struct {
 
 	wasDisconnected bool // the member that lost its state had disconnected from the holder of the record (rule R15)
 
+	isReplacementUnseen bool // for the current violation of G2; see Node.mayHaveMissedReplacement
+
 	lostRecord    lease.Record // the record before the DCS lost its state
 	isLossNoticed bool         // a member has written that record back
 }
@@ -149,7 +151,7 @@ func (w *World) rowPermits(id string) bool {
 		// Writing a copy back can undo the change that made the cluster a standby cluster, which violates I12.
 		return id == "I12" || !w.breach.isLossNoticed
 	case BreachPatroni:
-		return id != "G2" || w.defaultConfig().FailsafeMode
+		return id != "G2" || w.defaultConfig().FailsafeMode && w.breach.isReplacementUnseen
 	}
 	return true
 }

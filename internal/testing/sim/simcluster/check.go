@@ -282,8 +282,34 @@ func (w *World) checkPatroniLeader(n *Node) {
 		return
 	}
 	if !w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)) {
+		w.breach.isReplacementUnseen = n.mayHaveMissedReplacement(se.host)
 		w.reportViolation("G2", "%s accepts writes while the Patroni member %s legitimately holds the leader key",
 			n.host, se.host.host)
+	}
+}
+
+// mayHaveMissedReplacement reports whether Patroni has replaced pgregent on o, and n has not renewed the lease since both
+// that and a read in which o had no pgregent member key. Only then can n take o for a pgregent member, or rely on its grant.
+func (n *Node) mayHaveMissedReplacement(o *Node) bool {
+	since, wasRead := n.noPgregentKeySince[o.name]
+	return o.swappedAt != 0 && (!wasRead || n.hasNotRenewedSince(max(since, o.swappedAt)))
+}
+
+// observeMemberKeys updates noPgregentKeySince from a read of the DCS.
+func (n *Node) observeMemberKeys(snap dcs.Snapshot) {
+	if n.w.currentBreach() != BreachPatroni {
+		return
+	}
+	if n.noPgregentKeySince == nil {
+		n.noPgregentKeySince = map[string]time.Duration{}
+	}
+	c := n.w.decoder.Decode(snap)
+	for _, o := range n.w.nodes {
+		if m, _ := c.Member(o.name); m.Pgregent != "" {
+			delete(n.noPgregentKeySince, o.name)
+		} else if _, wasRead := n.noPgregentKeySince[o.name]; !wasRead {
+			n.noPgregentKeySince[o.name] = n.w.now
+		}
 	}
 }
 

@@ -47,6 +47,8 @@ type Node struct {
 	isWitness        bool          // the node only votes in the embedded DCS
 	swappedAt        time.Duration // when Patroni last replaced pgregent, or the reverse; 0: never
 
+	noPgregentKeySince map[string]time.Duration // by member: since when this node's reads have shown no pgregent key for it
+
 	configuredStore *store // the DCS in its configuration file, which the agent reads when it starts
 	previousStore   *store // the DCS in the file that a move has replaced, or nil
 	etcd            etcdMember

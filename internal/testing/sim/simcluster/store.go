@@ -264,6 +264,7 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 			s.sawStandbyClusterAt = w.now
 		}
 		s.leaseObservation.observe(r.snap, s.a.n.w.parseLeaseRecord, s.a.n.clock())
+		s.a.n.observeMemberKeys(r.snap)
 	}
 	return r.snap, r.err
 }

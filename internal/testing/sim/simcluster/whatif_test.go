@@ -70,6 +70,7 @@ func situations() []situation {
 		{"failsafe, the DCS and one of two", "cluster a b failsafe=on", "dcs b"},
 		{"failsafe, the DCS again, with a member that may run Patroni",
 			"cluster a b c failsafe=on; kill c; cut a dcs; cut b dcs; run 20s; heal; run 3s", "dcs"},
+		{"failsafe, the DCS, with a Patroni member", "cluster a b c:patroni failsafe=on", "dcs"},
 		{"synchronous, the DCS and the standby", "cluster a b c failsafe=on synchronous_mode=on; run 10s", "dcs b"},
 		{"pause, the DCS", "cluster a b c; pause on; run 5s", "dcs"},
 		{"Patroni's leader", "cluster a b:patroni c; switchover a b; run 60s", "b"},
