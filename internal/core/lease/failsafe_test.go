@@ -1,6 +1,7 @@
 package lease_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/bits"
 	"testing"
@@ -27,11 +28,11 @@ func TestQuorums(t *testing.T) {
 	}
 	// Every grant quorum intersects every vote quorum.
 	for n := 1; n <= 5; n++ {
-			l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n]}
-			for p := range uint(1 << n) {
-				for v := range uint(1 << n) {
-					if bits.OnesCount(p) >= l.GrantQuorum() && bits.OnesCount(v) >= l.VoteQuorum() {
-						require.NotZero(t, p&v)
+		l := lease.FailsafeList{Members: []string{"a", "b", "c", "d", "e"}[:n]}
+		for p := range uint(1 << n) {
+			for v := range uint(1 << n) {
+				if bits.OnesCount(p) >= l.GrantQuorum() && bits.OnesCount(v) >= l.VoteQuorum() {
+					require.NotZero(t, p&v)
 				}
 			}
 		}

@@ -57,6 +57,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkDCSVoters()
 		e.checkPause()
 		e.checkDynamicConfig()
+		e.checkFailsafeSuspended()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
 		e.checkPreferredSite()
@@ -307,6 +308,24 @@ func (e *evaluation) checkAvailability() *Failover {
 func (e *evaluation) checkDynamicConfig() {
 	for _, warning := range e.clusterState.Config.Warnings {
 		e.addFinding(problemcode.SettingQuestionable, "", warning, "correct or remove the setting with `pgregent edit-config`")
+	}
+}
+
+// checkFailsafeSuspended reports that Patroni members keep a pgregent leader from running on failsafe grants (rule R12).
+func (e *evaluation) checkFailsafeSuspended() {
+	c := &e.clusterState
+	if !c.Config.FailsafeMode || c.Leader.Name == "" || c.HasPatroniLeader() {
+		return
+	}
+	var names []string
+	for _, m := range c.Members {
+		if m.APIURL != "" && m.Pgregent == "" {
+			names = append(names, m.Name)
+		}
+	}
+	if len(names) > 0 {
+		e.addFinding(problemcode.FailsafeSuspended, "", forecast.GrantsSuspended,
+			forecast.GrantsSuspendedRemedy+": "+strings.Join(names, ", "))
 	}
 }
 

@@ -91,6 +91,13 @@ func (f *fixture) addToKey(member, field string) {
 	f.keys["members/"+member] = "{" + field + "," + f.keys["members/"+member][1:]
 }
 
+// runsPatroni gives a member the key of a Patroni member, and sets failsafe_mode.
+func (f *fixture) runsPatroni(member string, failsafeMode bool) {
+	f.keys["members/"+member] = `{"conn_url":"postgres://h:5432/","api_url":"http://h:8008/patroni","state":"running"}`
+	f.configure(fmt.Sprintf(`,"failsafe_mode":%t`, failsafeMode))
+	f.keys["lease"] = strings.Replace(f.keys["lease"], "{", `{"members":["pg1","pg2","pg3"],"unanimous":true,`, 1)
+}
+
 // burst puts the leader 10 MB ahead of the replicas' own observations.
 func (f *fixture) burst() {
 	f.pg1.Status.Location = 10 << 20
@@ -458,6 +465,8 @@ var evaluateTests = []evaluateTest{
 	{"Patroni member", func(f *fixture) {
 		f.pg3.Status.Pgregent, f.pg3.Diagnostics, f.pg3.DiagnosticsErr = nil, rest.Diagnostics{}, rest.ErrNoDiagnostics
 	}, Warning, "agent_version_differs:pg3 diagnostics_unavailable:pg3"},
+	{"Patroni member in failsafe mode", func(f *fixture) { f.runsPatroni("pg3", true) }, Warning, "failsafe_suspended"},
+	{"Patroni member without failsafe mode", func(f *fixture) { f.runsPatroni("pg3", false) }, OK, ""},
 	{"extensions", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection.Extensions = nil
 		f.pg3.Diagnostics.Inspection.Extensions["postgis"] = "3.3"

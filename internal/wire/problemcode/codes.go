@@ -561,6 +561,10 @@ var (
 	// Remedy: Set it to `automatic`, or [acknowledge](docs/tasks/check.md#acknowledge-a-warning) it.
 	FailoverManual = define("failover_manual", warning)
 
+	// `failsafe_mode` is on, but a member runs Patroni, so a DCS outage stops writes under a pgregent leader.
+	// Remedy: [Finish the migration](docs/tasks/replace-patroni.md).
+	FailsafeSuspended = define("failsafe_suspended", warning)
+
 	// The latest acknowledged commits may exist in only one [site](docs/tasks/sites.md).
 	// Remedy: Usually, set `synchronous_cross_site` to `remote_only`.
 	SiteLossLosesCommits = define("site_loss_loses_commits", warning)

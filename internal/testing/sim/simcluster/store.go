@@ -198,6 +198,7 @@ func (s *storeClient) Cached() (dcs.Snapshot, time.Duration, bool) {
 		return dcs.Snapshot{}, 0, false
 	}
 	s.leaseObservation.observe(s.cachedState.Snapshot, s.a.n.w.parseLeaseRecord, s.a.n.clock())
+	s.a.n.observeMemberKeys(s.cachedState.Snapshot)
 	return s.cachedState.Snapshot, s.a.w.now - s.lastContactAt, true
 }
 
