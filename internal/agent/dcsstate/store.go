@@ -207,6 +207,11 @@ func (s *Store) ApplySnapshot(snap dcs.Snapshot, sent time.Duration) (other bool
 		s.MemberPresentSince[m.Name] = since
 		s.LastSites[m.Name] = m.Site
 	}
+	// The last leader becomes a voter of its successor, which may never have seen its key. Without its site,
+	// synchronous_cross_site could not exclude it.
+	if _, known := s.LastSites[s.Sync.Leader]; !known && s.Sync.Leader != "" && s.Status.CurrentSite != "" {
+		s.LastSites[s.Sync.Leader] = s.Status.CurrentSite
+	}
 	if leader != s.Leader.Version {
 		s.PreviousLeaderStatusVersion = s.Status.Version
 	}
