@@ -3,7 +3,6 @@ package failsafe
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/replication"
-	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
@@ -31,12 +29,7 @@ import (
 // Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only the Handle methods and Voter may be
 // called without the host.
 type Mode struct {
-	self               component.Identity
-	host               sched.Host
-	log                *slog.Logger
-	inbox              *component.Inbox
-	problems           *component.Problems
-	counters           component.Counters
+	component.Env
 	store              *dcsstate.Store
 	config             *settings.Config
 	server             *pgserver.Server
@@ -44,8 +37,6 @@ type Mode struct {
 	lease              *leaseholder.Holder
 	peers              *peers.Poller
 	slots              *replication.Slots
-	disk               component.Disk
-	dataDisk           component.Disk
 	onDeadlineExtended func(until time.Time) // called when grants have extended the deadline
 
 	voter atomic.Pointer[Voter] // nil before Open
@@ -79,12 +70,7 @@ type Mode struct {
 func New(env component.Env, store *dcsstate.Store, config *settings.Config, server *pgserver.Server,
 	guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, slots *replication.Slots, extended func(until time.Time)) *Mode {
 	return &Mode{
-		self:               env.Self,
-		host:               env.Host,
-		log:                env.Log,
-		inbox:              env.Inbox,
-		problems:           env.Problems,
-		counters:           env.Counters,
+		Env:                env,
 		store:              store,
 		config:             config,
 		server:             server,
@@ -92,8 +78,6 @@ func New(env component.Env, store *dcsstate.Store, config *settings.Config, serv
 		lease:              lease,
 		peers:              peers,
 		slots:              slots,
-		disk:               env.Disk,
-		dataDisk:           env.DataDisk,
 		onDeadlineExtended: extended,
 		votesRequestedAt:   -time.Hour,
 		audit:              grantAudit{leaders: map[grantee]time.Duration{}},
@@ -138,8 +122,8 @@ func (f *Mode) HandlePatroniRequest(leader string) (wal.LSN, error) {
 
 // Open loads the request filter and the voter's state.
 func (f *Mode) Open() {
-	f.filter.Store(openRequestFilter(f.disk, f.host, f.log, f.config.TTL))
-	v := openVoter(f.disk, f.dataDisk, f.self.Scope, f.guard.BootID, f.host, f.log, f.config.TTL)
+	f.filter.Store(openRequestFilter(f.Disk, f.Host, f.Log, f.config.TTL))
+	v := openVoter(f.Disk, f.DataDisk, f.Self.Scope, f.guard.BootID, f.Host, f.Log, f.config.TTL)
 	// During a DCS outage the first HA cycle takes seconds, and the leader may need this member's grant before it ends.
 	v.epochClosed.Store(!f.guard.Open)
 	v.isPrimary.Store(f.guard.Postmaster.Running && f.guard.Postmaster.Primary)
@@ -154,7 +138,7 @@ func (f *Mode) requestFilter() *requestFilter { return f.filter.Load() }
 
 // UpdateFromDCS updates the failsafe state from the last DCS read.
 func (f *Mode) UpdateFromDCS() {
-	now, on := f.host.Now(), f.config.FailsafeMode
+	now, on := f.Host.Now(), f.config.FailsafeMode
 	r, _, ok, _ := f.lease.Record()
 	// Setting failsafe_mode to false declares that the holder is down. A configuration that merely lacks the setting does
 	// not, so the list in the record stays in effect until the holder has removed it.
@@ -178,16 +162,16 @@ func (f *Mode) UpdateFromDCS() {
 		if !id.Valid() {
 			id.SystemID = ""
 		}
-		v.observeLeaseRecord(id.SystemID, f.store.Upgrade.FormerSystemID(id.SystemID), r.Stamp(), r.FailsafeList().Has(f.self.Name))
+		v.observeLeaseRecord(id.SystemID, f.store.Upgrade.FormerSystemID(id.SystemID), r.Stamp(), r.FailsafeList().Has(f.Self.Name))
 	}
 	if _, open := f.lease.LatestEpoch(); open && (on || len(r.Members) > 0) {
 		members, hasPatroni := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.FailsafeListLeader{
-			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, HasPatroni: r.HasPatroni,
+			Self: f.Self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, HasPatroni: r.HasPatroni,
 			ReachableFor: now - f.store.ReachableSince,
 		})
 		f.lease.SetDesiredFailsafeList(lease.FailsafeList{Members: members, HasPatroni: hasPatroni})
 		f.software.observe(f.store.Members, f.lease.LastRenewedAt())
-		f.lease.SetPossiblePatroniMembers(f.software.possiblePatroniMembers(f.self.Name, r.Members, f.store.Failsafe.Members))
+		f.lease.SetPossiblePatroniMembers(f.software.possiblePatroniMembers(f.Self.Name, r.Members, f.store.Failsafe.Members))
 	}
 }
 
@@ -201,7 +185,7 @@ func (f *Mode) forgetStampAheadOfRecord(record lease.Record) {
 		f.stampAhead = lease.Stamp{}
 	case newest != f.stampAhead:
 		f.stampAhead = newest
-		f.stampAheadSince = f.host.Now()
+		f.stampAheadSince = f.Host.Now()
 		f.recordBehind = lease.Stamp{}
 	case f.store.ReadSentAt < f.stampAheadSince:
 	case f.recordBehind == lease.Stamp{}:
@@ -223,8 +207,8 @@ func (f *Mode) UpdateVoter(restored bool) {
 	v.isPrimary.Store(reportsPrimary || startedAsPrimary)
 	v.hasOwnData.Store(f.server.Data == postgres.DataReady && !restored)
 	record, _, _, _ := f.lease.Record()
-	_, inKey := f.store.Failsafe.Members[f.self.Name]
-	isListed := inKey || record.FailsafeList().Has(f.self.Name)
+	_, inKey := f.store.Failsafe.Members[f.Self.Name]
+	isListed := inKey || record.FailsafeList().Has(f.Self.Name)
 	lacksOwnData := restored || f.server.Data == postgres.DataEmpty || f.server.Data == postgres.DataInterrupted
 	if isListed && lacksOwnData {
 		v.markPossiblyReplacedMachine()
@@ -238,7 +222,7 @@ func (f *Mode) FailsafeKeyOps(members []string) []dcs.Op {
 	if !f.config.FailsafeMode {
 		return nil
 	}
-	urls := policy.FailsafeURLs(f.store.Cluster, members, f.self.Name, f.self.APIURL)
+	urls := policy.FailsafeURLs(f.store.Cluster, members, f.Self.Name, f.Self.APIURL)
 	if k := f.store.Failsafe; k.Present && k.Err == nil && maps.Equal(k.Members, urls) {
 		return nil
 	}
@@ -275,13 +259,13 @@ func (f *Mode) VoterStateLost() bool {
 }
 
 func (f *Mode) newRequest(to string) failsaferpc.Request {
-	return failsaferpc.Request{Scope: f.self.Scope, From: f.self.Name, To: to}
+	return failsaferpc.Request{Scope: f.Self.Scope, From: f.Self.Name, To: to}
 }
 
 // RequestGrants requests grants from all members of the failsafe list concurrently (R12). The deadline is extended as
 // soon as there is a quorum, so an unreachable member causes no delay.
 func (f *Mode) RequestGrants(ctx context.Context) {
-	sent := f.host.Now()
+	sent := f.Host.Now()
 	r, err := f.lease.StartGrantRound(sent, f.config.TTL)
 	if f.roundActive || err != nil {
 		return
@@ -299,11 +283,11 @@ func (f *Mode) RequestGrants(ctx context.Context) {
 	}
 	limit := min(component.PeerTimeout, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.TTL())-sent, time.Millisecond))
 	for _, m := range r.Members {
-		f.host.Go(func() {
-			call, cancel := f.host.WithTimeout(ctx, limit)
+		f.Host.Go(func() {
+			call, cancel := f.Host.WithTimeout(ctx, limit)
 			defer cancel()
 			granted, reached := f.requestGrant(call, m, urls[m], r.Request)
-			f.inbox.Post(func() {
+			f.Inbox.Post(func() {
 				f.slots.RecordReceivedLSN(m, reached)
 				if granted {
 					r.AddGrant(m)
@@ -324,7 +308,7 @@ func (f *Mode) requestGrant(ctx context.Context, member, url string, q lease.Gra
 		err = errors.New(a.Why)
 	}
 	if err != nil {
-		f.log.Debug("no failsafe grant from member", "peer", member, "error", err)
+		f.Log.Debug("no failsafe grant from member", "peer", member, "error", err)
 		return false, 0
 	}
 	return true, a.LSN
@@ -339,17 +323,17 @@ func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) 
 	}
 	f.hadQuorum = true
 	f.cacheRoundState(r)
-	f.counters["failsafe_rounds_total"]++
+	f.Counters["failsafe_rounds_total"]++
 	if f.lease.HasNoDeadline() {
 		return
 	}
 	// The last record that was read may still be paused although a renewal with an unknown outcome has ended the pause. A
 	// candidate could then acquire the lease when it expires, so grants must never remove the guard's deadline (rule R10).
 	if err := f.lease.SetGuardDeadline(ctx, deadline, r.Sent); err != nil {
-		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
+		f.Log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 		return
 	}
-	f.onDeadlineExtended(f.host.Date().Add(deadline - f.host.Now()))
+	f.onDeadlineExtended(f.Host.Date().Add(deadline - f.Host.Now()))
 }
 
 // cacheRoundState saves the state of a round for View.
@@ -367,8 +351,8 @@ func (f *Mode) endRound(r *lease.GrantRound) {
 	f.cacheRoundState(r)
 	if !r.HasQuorum() {
 		f.hadQuorum = false
-		f.counters["failsafe_rounds_failed_total"]++
-		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
+		f.Counters["failsafe_rounds_failed_total"]++
+		f.Log.Warn("not enough failsafe grants to remain primary without the DCS", component.OmitEmptyAttrs(
 			"granted", strings.Join(r.GrantingMembers(), ","), "missing", strings.Join(r.MembersWithoutGrant(), ","))...)
 	}
 }
@@ -379,7 +363,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 	if f.voteInProgress || !needed {
 		return
 	}
-	f.voteInProgress, f.votesRequestedAt = true, f.host.Now()
+	f.voteInProgress, f.votesRequestedAt = true, f.Host.Now()
 	f.lease.DiscardVotes()
 	v := f.Voter()
 	left := len(b.Members)
@@ -395,27 +379,27 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 		}
 		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
 		f.voteInProgress, f.voteCompleted, f.votedVersion, f.voteRefusals = false, true, b.Version, refused
-		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
+		f.Log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
 			"voters", strings.Join(b.Members, ","), "refused", len(refused))
 	}
 	urls := f.lease.MemberAPIURLs()
 	for _, m := range b.Members {
 		key, hasKey := f.store.Member(m)
 		runsPatroni := hasKey && key.Pgregent == ""
-		f.host.Go(func() {
+		f.Host.Go(func() {
 			var a lease.VoterResponse
 			switch {
-			case m == f.self.Name:
+			case m == f.Self.Name:
 				a = v.HandleVoteRequest(b.Request)
 			case runsPatroni:
 				a.Why = "it is a Patroni member"
 			default:
 				a = f.requestVote(ctx, m, urls[m], b.Request)
 			}
-			if a.Yes && f.host.Now()-f.votesRequestedAt > lease.VoteWindow {
+			if a.Yes && f.Host.Now()-f.votesRequestedAt > lease.VoteWindow {
 				a = lease.VoterResponse{Why: "its vote arrived too late"}
 			}
-			f.inbox.Post(func() { got(m, a) })
+			f.Inbox.Post(func() { got(m, a) })
 		})
 	}
 	if left == 0 {
@@ -424,7 +408,7 @@ func (f *Mode) RequestVotes(ctx context.Context) {
 }
 
 func (f *Mode) requestVote(ctx context.Context, member, url string, q lease.VoteRequest) lease.VoterResponse {
-	call, cancel := f.host.WithTimeout(ctx, component.PeerTimeout)
+	call, cancel := f.Host.WithTimeout(ctx, component.PeerTimeout)
 	defer cancel()
 	a, err := failsaferpc.RequestVote(call, f.peers, url, f.newRequest(member), q)
 	if err != nil {

@@ -246,12 +246,12 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 	}
 
 	names := slices.Concat(next.failsafeMembers, slices.Collect(maps.Keys(f.store.Failsafe.Members)))
-	names = append(names, cmp.Or(next.LeaseHolder, f.self.Name))
+	names = append(names, cmp.Or(next.LeaseHolder, f.Self.Name))
 	for _, m := range f.store.Members {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)
-	next.Members = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == f.self.Name })
+	next.Members = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == f.Self.Name })
 	for _, name := range next.Members {
 		if m, _ := f.store.Member(name); m.Pgregent == "" { // A member whose key has expired may run Patroni.
 			next.PatroniSenders = append(next.PatroniSenders, name)

@@ -29,7 +29,7 @@ type grantAudit struct {
 // recordLeaderForGrantAudit must be called after each DCS read, so that no leader is missed.
 func (f *Mode) recordLeaderForGrantAudit() {
 	a := &f.audit
-	now := f.host.Now()
+	now := f.Host.Now()
 	// A replaced leader may request grants for one ttl, and the last of them lasts for another.
 	retention := 2*f.requestFilter().state.Load().MaxTTL + ttlTolerance
 	record, _, _, _ := f.lease.Record()
@@ -51,7 +51,7 @@ func (f *Mode) isGranteeUnknown(g grantee) bool {
 	}
 	if g != a.stranger {
 		a.stranger = g
-		a.strangerSince = f.host.Now()
+		a.strangerSince = f.Host.Now()
 	}
 	isInformed := f.store.ReadSentAt >= a.strangerSince || f.store.ReadErr != nil
 	return isInformed && f.store.Leader.Name != ""
@@ -61,11 +61,11 @@ func (f *Mode) isGranteeUnknown(g grantee) bool {
 // expires, because a real leader may rely on it if this judgment is wrong (rule R14).
 func (f *Mode) ReportUnexpectedGrant() {
 	voter := f.Voter().Snapshot()
-	now := f.host.Now() // It is read last, or a grant that arrives in between would seem too long.
+	now := f.Host.Now() // It is read last, or a grant that arrives in between would seem too long.
 	to, remaining := voter.ActiveGrant(now)
 	if to == "" || !f.config.FailsafeMode {
 		f.audit.stranger = grantee{}
-		f.problems.Clear(problemcode.UnexpectedFailsafeGrant)
+		f.Problems.Clear(problemcode.UnexpectedFailsafeGrant)
 		return
 	}
 	grant := voter.State().Grant
@@ -81,10 +81,10 @@ func (f *Mode) ReportUnexpectedGrant() {
 		faults = append(faults, "is longer than ttl")
 	}
 	if len(faults) == 0 {
-		f.problems.Clear(problemcode.UnexpectedFailsafeGrant)
+		f.Problems.Clear(problemcode.UnexpectedFailsafeGrant)
 		return
 	}
-	f.problems.Set(problemcode.UnexpectedFailsafeGrant,
+	f.Problems.Set(problemcode.UnexpectedFailsafeGrant,
 		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
 			time.Duration(grant.TTL), to, strings.Join(faults, " and ")),
 		"wait if this member has just restarted or ttl was lowered; otherwise, restrict access to the REST API")

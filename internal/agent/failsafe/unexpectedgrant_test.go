@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 )
@@ -17,12 +18,12 @@ func (stoppedClock) Now() time.Duration { return time.Minute }
 
 // A new leader can request a grant before a slow member has read its acquisition.
 func TestGrantIsJudgedOnlyAfterTheNextRead(t *testing.T) {
-	f := &Mode{host: stoppedClock{}, store: &dcsstate.Store{}}
+	f := &Mode{Env: component.Env{Host: stoppedClock{}}, store: &dcsstate.Store{}}
 	f.store.Leader.Name = "a"
-	f.store.ReadSentAt = f.host.Now() - time.Second
+	f.store.ReadSentAt = f.Host.Now() - time.Second
 	b := grantee{name: "b", nonce: "n"}
 
 	require.False(t, f.isGranteeUnknown(b))
-	f.store.ReadSentAt = f.host.Now()
+	f.store.ReadSentAt = f.Host.Now()
 	require.True(t, f.isGranteeUnknown(b))
 }
