@@ -1,5 +1,7 @@
 // Package admin operates a cluster from any process. The pgregent command line is built on it.
 //
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
+//
 // # Connecting
 //
 // [New] returns a [Client] for the addresses and credentials in a [Config]. A client needs only the REST API of one

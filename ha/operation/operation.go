@@ -1,5 +1,7 @@
 // Package operation defines the states and results of operations on a cluster. The members report them, and package admin
 // returns them.
+//
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
 package operation
 
 import (

@@ -1,5 +1,7 @@
 // Package proxy connects clients to the current primary of a cluster, or to its standbys.
 //
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
+//
 // A [Proxy] follows the topology that a [Source] reports. It forwards TCP connections from the addresses given to
 // [Proxy.Listen], and [Proxy.DialContext] gives a Go program the same routing without the extra hop. The proxy does
 // not terminate TLS, authenticate, parse queries or pool connections, and it never moves a session to another server.

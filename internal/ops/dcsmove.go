@@ -122,7 +122,7 @@ func (m DCSMove) checkLeaderMayMove(from, to State) error {
 	return nil
 }
 
-// planReplicaMove checks that the leader in the new DCS is the member's own.
+// planReplicaMove plans the move of a replica. It checks that the new DCS holds the replica's cluster and its current leader.
 func (m DCSMove) planReplicaMove(ctx context.Context, to State) (MovePlan, error) {
 	self := m.To.PollMembers(ctx, []cluster.Member{{Name: m.Member, APIURL: m.APIURL}})[0]
 	_, present := to.Member(m.Member)

@@ -1,5 +1,7 @@
 // Package backup defines what pgregent needs from a backup tool, and describes the state of a cluster's backups.
 //
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
+//
 // A [Tool] copies files. It does not know which backups belong to the cluster's history, because a failover or a restore
 // abandons the end of a timeline, and the tool may already have copied that. pgregent compares a repository's [Catalog] with
 // the cluster's timeline history, and publishes the result as a [Status].

@@ -1,5 +1,7 @@
 // Package etcddcs gives a client from a configuration file direct access to an external etcd cluster:
 //
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
+//
 //	config, err := admin.LoadConfig("patroni.yml", admin.LoadOptions{Backends: []admin.Backend{etcddcs.Backend()}})
 //
 // It is separate from package admin because it links the etcd client.

@@ -96,7 +96,7 @@ func TestRetriesUntilSuccess(t *testing.T) {
 	})
 }
 
-// Options.Pause caps the backoff.
+// Options.MaxBackoff caps the backoff.
 func TestMaxBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
@@ -153,7 +153,7 @@ func TestCallTimeout(t *testing.T) {
 	})
 }
 
-// Options.Renew reapplies the event at each renewal while the member is the primary.
+// Options.ReapplyOnRenewal reapplies the event at each renewal while the member is the primary.
 func TestRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var until []time.Duration

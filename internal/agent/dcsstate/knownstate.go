@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// memberRetention is how long a member's key must be absent before the member is dropped from State.Members.
+// memberRetention is how long a member's key must be absent before the member is dropped from cluster.KnownState.Members.
 const memberRetention = time.Hour
 
 // trackedKeys are the permanent keys that decide durability and elections.

@@ -2,9 +2,15 @@
 // in place and a rolling restart. Like package policy, it is pure. It builds on the failover rules there, which know it only
 // as [policy.PlannedOperations]. The scenarios in the testdata directory of that package specify both.
 //
-// A new operation needs a record in package cluster, a file here with its inputs, actions and rules, a field of
-// [Operations], a call in the methods of that type, and rows in the table of exclusion.go. Package ops validates and writes
-// the record. A component of the agent supplies the inputs and runs the actions.
+// A new operation needs:
+//   - A record in package cluster: a key, a case in its decoder, and an entry in operationRecords.
+//   - A file here with its inputs, actions and rules, a field of [Operations], calls in the methods of that type, and rows in
+//     the table of exclusion.go.
+//   - A file in package ops that validates and writes the record. settled.go there waits for operations to end.
+//   - A component of the agent that supplies the inputs (view.go) and runs the actions (act.go). The agent also lists the keys
+//     that it watches (production.go), the records that it withdraws after a restore of the DCS (dcsstate/repair.go), and
+//     the operations that explain an outage (interruption.go).
+//   - A case in the scheduler of package backups, if backups must wait for it.
 package planned
 
 import (

@@ -185,7 +185,7 @@ func prefixWithMemberName(name string, sentences []string) (named []string) {
 	return named
 }
 
-// finishUpgrade runs JobFinish, and ends the upgrade once every member that is present has followed or has had ample time.
+// finishUpgrade runs JobFinish, and ends the upgrade once every member that is present runs the new version, or followTimeout has passed.
 func finishUpgrade(v view) []policy.Action {
 	u := v.Cluster.Upgrade
 	job, ran := latestUpgradeJob(v, JobFinish)

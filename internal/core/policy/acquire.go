@@ -13,7 +13,7 @@ import (
 // A node makes no attempt while it has something else to do first, and the reason of its decision then says what:
 //
 //   - A task is running, a planned operation is in control, the agent is stopping, or the DCS is unreachable (Decide).
-//   - Its data is foreign, incomplete, replaced, restored or rolled back (decideByState, majorupgrade.go, restore.go and
+//   - Its data is foreign, incomplete, replaced, restored or rolled back (decideByState, manualupgrade.go, restoreddata.go and
 //     rollback.go).
 //   - The end of its WAL is not known yet, or a server that was started outside pgregent is running (noleader.go).
 //   - The cluster is paused, and neither a request nor a manual start of the primary names this node (pause.go).

@@ -1,7 +1,8 @@
 package policy
 
-// PlannedOperations is all that the failover rules know of upgrades, restores in place and rolling restarts. Package planned
-// implements it. Like Decide, its methods are pure functions.
+// PlannedOperations is how upgrades, restores in place and rolling restarts take part in a decision. Package planned implements
+// it. Like Decide, its methods are pure functions. Data from before a completed upgrade or restore is a matter for the failover
+// rules themselves; see acquire.go and lineage.go.
 type PlannedOperations interface {
 	// TakeControl returns the decision of an operation that needs PostgreSQL or its data directory for itself, or false if
 	// the failover rules apply. It is not called while a task runs or a primary must be fenced.

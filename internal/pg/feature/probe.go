@@ -14,7 +14,7 @@ type Prober interface {
 	Probe(ctx context.Context, options ProbeOptions) []ProbeResult
 }
 
-// ProbeOptions selects the tests.
+// ProbeOptions selects the probes that Prober.Probe runs on the server.
 type ProbeOptions struct {
 	Commit bool              // commit a transaction that changes no data
 	Login  bool              // open a session in every database

@@ -22,7 +22,7 @@ import (
 // UpgradeCommitted. The phase is durable. Every method may be interrupted at any point, also by a power loss, and may
 // be called again after it has succeeded.
 //
-// In UpgradeLinking and UpgradeLinked, Status.Data is DataUnknown and the server cannot be started, rewound or cloned.
+// In UpgradeLinking and UpgradeLinked, postgres.Status.Data is DataUnknown and the server cannot be started, rewound or cloned.
 // Only CommitUpgrade or RollBackUpgrade ends that state.
 //
 // The caller serializes the calls of these methods, except OpenUpgradeStream. The methods that work on a running server
@@ -143,7 +143,7 @@ const (
 	UpgradePrepared   UpgradePhase = "prepared"   // the old data directory is unchanged, and the server may run
 	UpgradeLinking    UpgradePhase = "linking"    // UpgradePrimary or RollBackUpgrade has not finished
 	UpgradeLinked     UpgradePhase = "linked"     // both data directories are complete, and neither may be started
-	UpgradeCommitting UpgradePhase = "committing" // CommitUpgrade has not finished; Status.Data is DataUnknown
+	UpgradeCommitting UpgradePhase = "committing" // CommitUpgrade has not finished; postgres.Status.Data is DataUnknown
 	UpgradeCommitted  UpgradePhase = "committed"  // the new version is in use, and the old files still exist
 )
 

@@ -259,7 +259,7 @@ func (m *Manager) checkContent(ctx context.Context, repo backup.Repository, next
 	case isTakeover:
 		manifest.requireFullBackup(catalog)
 		// The branch that the restore has left stays restorable only as far as the manifest knows it.
-		err = (&surveyor{repo: repo, tempDir: m.TempDir}).catchUp(ctx, &manifest, catalog)
+		err = (&surveyor{repo: repo, tempDir: m.TempDir}).addArchivedPromotions(ctx, &manifest, catalog)
 		return manifest, nil, err
 	case owner != nil && owner.Owner != next.Owner:
 		warnings = append(warnings, fmt.Sprintf("the repository already has backups of this cluster or of a copy of it (last "+

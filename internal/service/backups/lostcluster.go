@@ -34,7 +34,7 @@ func PlanLostCluster(ctx context.Context, repo backup.Repository, scanner WALSca
 	if err != nil {
 		return LostCluster{}, fmt.Errorf("list the repository: %w", err)
 	}
-	if err := s.catchUp(ctx, &m, catalog); err != nil {
+	if err := s.addArchivedPromotions(ctx, &m, catalog); err != nil {
 		return LostCluster{}, err
 	}
 	inv, err := newInventory(m, catalog, 0)
@@ -71,8 +71,8 @@ func (inv *inventory) lastTimelineOf(systemID string) (highest wal.Timeline) {
 	return highest
 }
 
-// catchUp advances a manifest by the promotions that the cluster has archived but was lost too early to record.
-func (s *surveyor) catchUp(ctx context.Context, m *Manifest, c backup.Catalog) error {
+// addArchivedPromotions advances a manifest by the promotions that the cluster has archived but was lost too early to record.
+func (s *surveyor) addArchivedPromotions(ctx context.Context, m *Manifest, c backup.Catalog) error {
 	var archived []wal.HistoryFile
 	for _, tl := range slices.Sorted(slices.Values(archiveOf(c, m.Current.SystemID).Timelines)) {
 		if tl <= tipOf(m.Current) {

@@ -34,7 +34,7 @@ func IsPrivilegedRun() bool { return os.Getenv(privilegedEnv) != "" }
 // which runs the others:
 //
 //	if os.Geteuid() == 0 {
-//		if code := postgrestest.MainPrivileged(m, p); code != 0 {
+//		if code := pgtest.MainPrivileged(m, p); code != 0 {
 //			os.Exit(code)
 //		}
 //	}

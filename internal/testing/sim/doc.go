@@ -4,7 +4,7 @@
 //
 // Each seed first selects the kinds of faults to inject and their frequencies (swarm testing), so that rare
 // combinations occur. At the end all faults are healed, and the cluster must become healthy within a bounded time.
-// A schedule does not avoid a hazard because the code cannot handle it: such a failure is recorded as a KnownFailure.
+// A schedule does not avoid a hazard because the code cannot handle it: such a failure is a defect to fix.
 //
 // The package has no rules or model of its own. It samples schedules, and does not replace an exhaustive check of the
 // lease protocol. docs/internals/simulation.md explains how to run it and what to do about a failure.

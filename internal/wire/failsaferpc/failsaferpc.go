@@ -93,7 +93,7 @@ func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) 
 	case err != nil:
 		return GrantResponse{}, err
 	case code != http.StatusOK:
-		return GrantResponse{}, fmt.Errorf("%s: %d %.200s", u, code, text)
+		return GrantResponse{}, fmt.Errorf("%s responded with status %d: %.200s", u, code, text)
 	}
 	var r Response
 	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != Version || r.From != q.To {

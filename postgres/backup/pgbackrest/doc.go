@@ -1,5 +1,7 @@
 // Package pgbackrest implements [backup.Tool] with pgBackRest 2.45 or later. It requires Linux.
 //
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
+//
 // # Locations
 //
 // The URL of a [backup.Location] has one of these forms:

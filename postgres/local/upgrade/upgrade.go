@@ -1,5 +1,7 @@
 // Package upgrade adds major upgrades to a [local.Server]. Without it, the member refuses them. Every member of a
 // cluster needs it for an upgrade.
+//
+// This package is experimental: its API can change in any minor release. See docs/compatibility.md.
 package upgrade
 
 import (

@@ -9,7 +9,7 @@ import (
 // with its reason and how often it applied, and a test compares that list with this one.
 //
 // An exemption describes the protocol, never the current code. If the code violates an invariant that it could keep,
-// record the scenario in internal/testing/sim/testdata/known instead.
+// fix the code instead.
 type Exemption string
 
 const (

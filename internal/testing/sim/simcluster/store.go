@@ -251,7 +251,7 @@ func (s *storeClient) call(ctx context.Context, perform func() dcsReply) dcsRepl
 	return got
 }
 
-// Read implements ha.Store.
+// Read implements dcs.Store.
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	s.a.checkSchedulerYielded("Store.Read")
 	r := s.call(ctx, func() dcsReply {
@@ -270,7 +270,7 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return r.snap, r.err
 }
 
-// Commit implements ha.Store.
+// Commit implements dcs.Store.
 func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	s.a.checkSchedulerYielded("Store.Commit")
 	on := s.a.w.newInFlightLeaseStep(s.a, txn)
@@ -298,7 +298,7 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 	return r.result, r.err
 }
 
-// OpenSession implements ha.Store.
+// OpenSession implements dcs.Store.
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	s.a.checkSchedulerYielded("Store.OpenSession")
 	s.lastRenewalSentAt = s.a.n.clock()
@@ -310,7 +310,7 @@ func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.S
 	return &storeSession{s, r.session}, nil
 }
 
-// Limits implements ha.Store.
+// Limits implements dcs.Store.
 func (s *storeClient) Limits() (l dcs.Limits) {
 	if s.a.w.opt.WatchCache {
 		l.PreferredTTL = time.Minute
@@ -318,10 +318,10 @@ func (s *storeClient) Limits() (l dcs.Limits) {
 	return l
 }
 
-// Stats implements ha.Store.
+// Stats returns no counters.
 func (s *storeClient) Stats() dcsclient.Stats { return dcsclient.Stats{} }
 
-// Problems implements ha.Store.
+// Problems implements dcs.Store.
 func (s *storeClient) Problems() []problem.Problem { return nil }
 
 type storeSession struct {

@@ -70,7 +70,7 @@ type Manager struct {
 	loginVerifiedDigest    string          // digest of the running configuration, under which the agent can log in
 	retriedAccountsVersion int             // pgclient's AccountsVersion when settings that broke the login were last retried
 	passedStartupDigest    string          // digest of the startup items that last passed a dry run
-	installedModTimes      [4]int64        // the result of modTimes after the files were last installed
+	installedModTimes      [4]int64        // the result of userFileModTimes after the files were last installed
 	restartParameters      map[string]bool // parameters that require a restart
 
 	installed map[string]string // by path, what installFile last wrote
@@ -247,7 +247,7 @@ func (m *Manager) selectUsableItems(ctx context.Context, c *configureCall, wante
 		m.saveSettingsHistory()
 		return usable, refused, nil
 	}
-	m.log.WarnContext(ctx, "preflight check failed regardless of the settings; PostgreSQL may not start", "reason", why)
+	m.log.WarnContext(ctx, "PostgreSQL rejects its configuration even without the changed settings, and may not start", "reason", why)
 	return wanted, nil, nil
 }
 
