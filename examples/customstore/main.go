@@ -1,11 +1,10 @@
-// Command customstore shows how to implement and use a custom DCS backend, here a PostgreSQL table. Start two instances
-// with different names, then stop either one:
+// Command customstore is pgregent with a custom DCS backend, here a PostgreSQL table. It has all of pgregent's commands. A section
+// of the configuration file selects the backend:
 //
-//	customstore -dsn 'host=10.0.0.9 dbname=lease' -name a
+//	postgres_table:
+//	  dsn: host=10.0.0.9 dbname=lease
 //
-// The command runs the lease protocol without a PostgreSQL server to fence, and prints who holds the lease. This
-// demonstration (compete.go) uses an internal package and cannot be copied to another module; the backend itself needs
-// only public packages. To run a full node, pass the same Store to ha.Config, as examples/embed does with etcd:
+// A program that embeds a member passes the same Store to ha.Config instead, as examples/embed does with etcd:
 //
 //	store, err := Open(ctx, dsn, "/service/orders")
 //	node, err := ha.New(ha.Config{Store: store, ...})
@@ -24,28 +23,19 @@ package main
 
 import (
 	"context"
-	"flag"
-	"fmt"
-	"os"
-	"os/signal"
-	"syscall"
-	"time"
+
+	"github.com/pgregent/pgregent/cmd/daemon"
+	"github.com/pgregent/pgregent/dcs"
 )
 
+type settings struct {
+	DSN string `json:"dsn"`
+}
+
+func openStore(ctx context.Context, s settings, env daemon.Env) (dcs.Store, error) {
+	return Open(ctx, s.DSN, env.Prefix)
+}
+
 func main() {
-	dsn := flag.String("dsn", "", "connection string of the PostgreSQL server")
-	name := flag.String("name", "a", "member name")
-	ttl := flag.Duration("ttl", 4*time.Second, "lease time to live, at least 1s")
-	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	store, err := Open(ctx, *dsn, "/service/demo")
-	if err == nil {
-		defer store.Close()
-		err = competeForLease(ctx, store, *name, *ttl, os.Stdout)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "customstore:", err)
-		os.Exit(1)
-	}
+	daemon.Main(daemon.Options{Extensions: []daemon.Extension{daemon.DCS("postgres_table", openStore)}})
 }

@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/pgregent/pgregent/examples/internal/member"
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/examples/member"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"

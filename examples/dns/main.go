@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/dns"
-	"github.com/pgregent/pgregent/examples/internal/member"
+	"github.com/pgregent/pgregent/examples/member"
 	"github.com/pgregent/pgregent/ha"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/examples/internal/member"
+	"github.com/pgregent/pgregent/examples/member"
 	"github.com/pgregent/pgregent/ha"
 )
 

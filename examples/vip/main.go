@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/vip"
-	"github.com/pgregent/pgregent/examples/internal/member"
+	"github.com/pgregent/pgregent/examples/member"
 	"github.com/pgregent/pgregent/ha"
 )
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -14,4 +15,20 @@ func TestCallbackGuideShowsRealTest(t *testing.T) {
 	require.True(t, found)
 	code, _, _ = strings.Cut(code, "```")
 	require.Contains(t, tr.text["ha/hatest/example_test.go"], code)
+}
+
+// TestExamplesNeedOnlyPublicPackages checks that every example builds in a module of its user.
+func TestExamplesNeedOnlyPublicPackages(t *testing.T) {
+	checked := 0
+	for name, file := range load(t).code {
+		isTestCode := strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "examples/internal/")
+		if !strings.HasPrefix(name, "examples/") || isTestCode {
+			continue
+		}
+		checked++
+		for _, spec := range file.Imports {
+			assert.False(t, isInternal(strings.Trim(spec.Path.Value, `"`)), "%s imports %s", name, spec.Path.Value)
+		}
+	}
+	require.Greater(t, checked, 10)
 }
