@@ -16,6 +16,8 @@ import (
 // node within the process, with the admin role and without an audit log. That works even if the node serves no REST API. A
 // request that only another member can serve, such as the restart of that member, is sent with [Config.Peers].
 //
+// The client also works before Run is called and after it has returned. The node then counts as a stopped member.
+//
 // A callback may use the client, because no operation waits for callbacks. An operation that changes the member's role cancels
 // the context of the callback, so pass one that is not canceled with it, as the example does.
 func (n *Node) Admin() *admin.Client {

@@ -13,8 +13,10 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 func withCluster(t *testing.T, test func(*testing.T, *hatest.Cluster)) {
@@ -166,12 +168,39 @@ func TestAdminNeedsNoRESTAPI(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "pg1", forecast.Leader, forecast.Why)
 		require.NoError(t, client.Restart(ctx, "pg1", admin.RestartOptions{}))
+		status, err := client.Status(ctx)
+		require.NoError(t, err)
+		require.Equal(t, admin.StateRunning, status.Members[0].State)
+		result, err := client.Check(ctx, admin.CheckOptions{})
+		require.NoError(t, err)
+		for _, finding := range result.Findings {
+			require.NotEqual(t, health.SeverityCritical, finding.Severity, "%+v", finding)
+		}
 		require.NoError(t, client.ChangeConfig(ctx, admin.ConfigChange{Patch: map[string]any{"ttl": 30}}))
 		require.NoError(t, client.Pause(ctx, admin.PauseOptions{Wait: true}))
 		require.True(t, c.Node("pg1").Status().Paused)
 
 		require.NoError(t, client.Close())
 		require.NoError(t, c.Node("pg1").Admin().Resume(ctx, admin.PauseOptions{Wait: true}), "Close leaves the node's store open")
+	})
+}
+
+// statusRebuilder is a wrapper whose observations lack the opaque field.
+type statusRebuilder struct{ postgres.Controller }
+
+func (w statusRebuilder) Observe(ctx context.Context) postgres.Status {
+	s := w.Controller.Observe(ctx)
+	s.Features = nil
+	return s
+}
+
+func (w statusRebuilder) ObserveCached(ctx context.Context) postgres.Status { return w.Observe(ctx) }
+
+func TestUpgradeThroughWrapperThatBuildsItsOwnStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{Configure: func(c *ha.Config) { c.Postgres = statusRebuilder{c.Postgres} }})
+		_, err := c.Admin().Upgrade(t.Context(), admin.UpgradeOptions{To: 19})
+		require.NoError(t, err)
 	})
 }
 

@@ -136,7 +136,7 @@ type Status struct {
 
 	// Problems lists the conditions that need an operator's attention but do not stop the server.
 	Problems []problem.Problem
-	// Features is opaque. It carries the state of Capabilities.Features.
+	// Features is opaque. It carries the state of Capabilities.Features. A wrapper may leave it nil.
 	Features any
 
 	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.

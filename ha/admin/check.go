@@ -133,6 +133,7 @@ func (c *Client) collectShallowCheckFacts(ctx context.Context, o CheckOptions) (
 	}
 	source := check.Source{Cluster: c.Name(), Client: c.rest, MemberURLs: urls, Expected: o.ExpectedMembers,
 		ReadDCS: c.readThroughMembers}
+	source.Gateway, _ = c.gateway()
 	if c.hasDirectDCSAccess() {
 		source.ReadDCS = c.readDCSDirectly
 	}

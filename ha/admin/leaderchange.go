@@ -70,7 +70,7 @@ func (c *Client) changeLeader(ctx context.Context, before ops.State, request lea
 		change := LeaderChange{Leader: firstQuoted(r.text), Message: r.text}
 		// Patroni's API reports the promotion of another member as a success.
 		if strings.Contains(r.text, `" instead of "`) && !c.config.NoFollowUp {
-			return change, newError(ErrFailed, "%s failed: the leader has changed, but %s was not promoted", request.kind, request.Candidate)
+			return change, newError(ErrFailed, "%s failed: the leader is now %s instead of %s", request.kind, change.Leader, request.Candidate)
 		}
 		return change, nil
 	case strings.Contains(r.text, textStatusUnknown) && !c.config.NoFollowUp:

@@ -205,13 +205,13 @@ func classOfRestartResponse(s ops.State, r response) error {
 	return classOfStatus(r.code)
 }
 
-// checkPendingSettingsApplied returns an error if a member's restart has not applied a change that was pending. before
-// is the member's key from before the restart.
+// checkPendingSettingsApplied waits until a restarted member's key shows that it runs, and returns an error if the restart has not
+// applied a change that was pending. before is the member's key from before the restart.
 func (c *Client) checkPendingSettingsApplied(ctx context.Context, s ops.State, before cluster.Member) error {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
 	wasPending := before.PendingRestart || before.NewBinaries.Pending()
-	if !wasPending || c.config.NoFollowUp {
+	if c.config.NoFollowUp {
 		return nil
 	}
 	notApplied := func(class error, why string) error {
@@ -221,9 +221,14 @@ func (c *Client) checkPendingSettingsApplied(ctx context.Context, s ops.State, b
 	wait, cancel := context.WithTimeout(ctx, s.Config.LoopWait+s.Config.RetryTimeout)
 	defer cancel()
 	failure := notApplied(ErrOutcomeUnknown, "it is unknown whether the pending changes are in effect; see `pgregent list`")
+	if !wasPending {
+		failure = nil // The member's response has settled the outcome.
+	}
 	for {
 		now, err := c.readState(wait)
 		switch m, _ := now.Member(before.Name); {
+		case !wasPending && (err != nil || m.State == cluster.StateRunning):
+			return nil
 		case err != nil || m.State != cluster.StateRunning:
 		case m.PendingRestart:
 			names := strings.Join(slices.Sorted(maps.Keys(m.PendingRestartReason)), ", ")

@@ -27,7 +27,7 @@ type Status struct {
 	Paused          bool // the cluster is in maintenance mode, without automatic failover
 	StandbyCluster  bool // the leader replicates from another cluster and accepts no writes
 	SynchronousMode SynchronousMode
-	// InUpgradeCutover reports whether the leader is running pg_upgrade for a major upgrade. Its server is stopped on
+	// InCutover reports whether the leader is running pg_upgrade for a major upgrade. Its server is stopped on
 	// purpose.
 	InCutover bool
 	// Moved reports whether the cluster has left this DCS for another one. The other fields are then out of date.

@@ -25,7 +25,8 @@ type SwitchoverOptions struct {
 	Leader string
 	// At, if not zero, schedules the switchover. It must be in the future.
 	At time.Time
-	// AllowDegraded accepts a candidate that would serve worse than the leader; see problemcode.Degrades.
+	// AllowDegraded accepts a candidate that would serve worse than the leader; docs/reference/problems.md
+	// says which problems count.
 	AllowDegraded bool
 	// Confirmed, if not nil, is the status that the operator was shown. The switchover is rejected if another request has
 	// been stored since, or another member has become the leader.

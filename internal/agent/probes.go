@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -78,7 +79,7 @@ func (p *prober) probePostgres(ctx context.Context, r *api.Report, options featu
 	isRunning := r.Server.Responding || r.Writable
 	switch {
 	case prober == nil:
-		return untestedProbeResults(feature.ProbeSkipped, "the controller runs no probes", "pass probe.Feature() to local.Open")
+		return untestedProbeResults(feature.ProbeSkipped, "the controller runs no probes", feature.Remedy("probe"))
 	case !isRunning || r.Cluster.InUpgradeCutover(): // pg_upgrade must find no new WAL and no other session.
 		return untestedProbeResults(feature.ProbeUnknown, "PostgreSQL is not in service", "run `pgregent check` again")
 	}
@@ -99,6 +100,9 @@ func replicationSources(r *api.Report, others []cluster.Member) (sources []postg
 func (p *prober) probeStateDir(ctx context.Context) feature.ProbeResult {
 	var err error
 	p.Host.Do(func() { err = p.stateDir.Save(ctx, "state-probe", []byte("\n")) })
+	if errors.Is(err, statedir.ErrClosed) {
+		return feature.ProbeResult{Kind: api.ProbeState, Outcome: feature.ProbeUnknown, Error: err.Error(), Remedy: "start the agent"}
+	}
 	return probeResultFromError(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
 }
 

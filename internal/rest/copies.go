@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -23,7 +24,9 @@ type Copies interface {
 
 const cannotRestore = "This member cannot restore backups."
 
-var noCopies = &textResponse{http.StatusNotImplemented, "this member cannot restore backups"}
+var noCopies = &textResponse{http.StatusNotImplemented, "this member cannot restore backups; " + restoreRemedy}
+
+var restoreRemedy = "it needs a backup tool, and the program must " + feature.Remedy("restore")
 
 func copyEndpoints() []Endpoint {
 	const notReady = "There is no such copy, or it is not ready."

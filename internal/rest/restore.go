@@ -46,7 +46,7 @@ func restoreEndpoints() []Endpoint {
 }
 
 func cannotRestoreInPlace() *textResponse {
-	return &textResponse{http.StatusNotImplemented, "this member cannot restore in place"}
+	return &textResponse{http.StatusNotImplemented, "this member cannot restore in place; " + restoreRemedy}
 }
 
 func (a *API) getRestore(x *exchange) *textResponse {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -27,7 +28,7 @@ type VerifyRequest struct {
 // postVerify handles POST /verify.
 func (a *API) postVerify(x *exchange) *textResponse {
 	if a.services.Verifier == nil {
-		return &textResponse{http.StatusNotImplemented, "this member cannot verify its data"}
+		return &textResponse{http.StatusNotImplemented, "this member cannot verify its data; " + feature.Remedy("probe")}
 	}
 	body, rejection := x.readBody(false)
 	if rejection != nil {

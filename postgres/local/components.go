@@ -120,6 +120,7 @@ func (s *Server) attachFeatures(features []Feature, upgrade datadir.UpgradeRecor
 	}
 	s.features.Access = s.conf
 	s.features.ProbeSessions = sessionProber{s}
+	s.features.Reporter = &s.features
 	if s.features.Probe != nil {
 		s.features.Probe = lockAwareProber{s, s.features.Probe}
 	}

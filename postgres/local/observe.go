@@ -110,7 +110,7 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 	}
 	s.certificates.FillStatus(&st, time.Now())
 	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
-	st.Features = s.features.Status()
+	st.Features = s.features.FeatureStatus()
 	return st
 }
 

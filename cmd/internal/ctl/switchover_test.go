@@ -148,7 +148,7 @@ func TestSwitchoverToAnotherMemberFails(t *testing.T) {
 	f := newFixture(t)
 	f.respond = func(string, string) (int, string) { return http.StatusOK, `Switched over to "pg3" instead of "pg2"` }
 	_, err := f.run("switchover --force --candidate pg2")
-	require.ErrorContains(t, err, "pg2 was not promoted")
+	require.ErrorContains(t, err, "the leader is now pg3 instead of pg2")
 }
 
 func TestRestartWithRejectedChangeFails(t *testing.T) {

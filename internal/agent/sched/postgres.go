@@ -37,13 +37,21 @@ func (p *Postgres) Paths() postgres.Paths { return p.controller.Paths() }
 
 // Observe yields the host while it calls [postgres.Controller.Observe].
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
-	p.host.Call(func() { s = p.controller.Observe(ctx) })
+	p.host.Call(func() { s = p.withFeatures(p.controller.Observe(ctx)) })
 	return s
 }
 
 // ObserveCached yields the host while it calls [postgres.Controller.ObserveCached].
 func (p *Postgres) ObserveCached(ctx context.Context) (s postgres.Status) {
-	p.host.Call(func() { s = p.controller.ObserveCached(ctx) })
+	p.host.Call(func() { s = p.withFeatures(p.controller.ObserveCached(ctx)) })
+	return s
+}
+
+// withFeatures completes an observation that a wrapper of the controller has built itself.
+func (p *Postgres) withFeatures(s postgres.Status) postgres.Status {
+	if s.Features == nil && p.features.Reporter != nil {
+		s.Features = p.features.Reporter.FeatureStatus()
+	}
 	return s
 }
 

@@ -2,6 +2,8 @@ package sched
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
@@ -10,7 +12,7 @@ import (
 // callUpgrader calls f with the Upgrade capability, and yields meanwhile.
 func (p *Postgres) callUpgrader(f func(feature.Upgrader) error) error {
 	if p.features.Upgrade == nil {
-		return missingCapabilityError("Upgrade")
+		return fmt.Errorf("%w: the PostgreSQL controller cannot upgrade; %s", errors.ErrUnsupported, feature.Remedy("upgrade"))
 	}
 	return CallErr(p.host, func() error { return f(p.features.Upgrade) })
 }

@@ -146,7 +146,8 @@ func (d *Dir) Close() {
 	d.closed = true
 }
 
-var errClosed = errors.New("the agent has stopped")
+// ErrClosed is the result of a write after Close.
+var ErrClosed = errors.New("the agent has stopped")
 
 func (d *Dir) stalledFor() time.Duration { return d.progress.StalledFor(d.host.Now()) }
 
@@ -169,7 +170,7 @@ func (d *Dir) enqueue(name string, b []byte) *file {
 // write writes a file until it has its newest content.
 func (d *Dir) write(f *file) {
 	for f.isPending() {
-		number, began, err := f.requested, d.host.Now(), errClosed
+		number, began, err := f.requested, d.host.Now(), ErrClosed
 		if !d.closed {
 			d.progress.Begin(began)
 			err = d.disk.Save(context.Background(), f.name, f.content)

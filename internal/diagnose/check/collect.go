@@ -63,6 +63,8 @@ type Source struct {
 	MemberURLs []string
 	// Expected maps names to the URLs of members that are queried even if the DCS does not list them.
 	Expected map[string]string
+	// Gateway, if it has a name, is a member that is reached at its APIURL here, whatever it publishes.
+	Gateway cluster.Member
 }
 
 // Collect queries the DCS and all members, and returns within the timeout. The DCS gets the first half of it. Failures
@@ -84,6 +86,9 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 
 	state := cluster.FromSnapshot(facts.Snapshot)
 	for _, m := range state.KnownMembers(state.Config.FailsafeMode) {
+		if m.Name == source.Gateway.Name {
+			m = source.Gateway
+		}
 		facts.Members = append(facts.Members, Member{Name: m.Name, APIURL: m.APIURL})
 	}
 	for _, name := range slices.Sorted(maps.Keys(source.Expected)) {

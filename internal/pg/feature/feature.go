@@ -36,6 +36,21 @@ type Capabilities struct {
 	Replace Replacer
 	// LostCluster is needed to restore a cluster of which only the repository is left.
 	LostCluster LostClusterRestorer
+
+	// Reporter supplies the Status if a wrapper of the controller has dropped it from an observation. Without it, the agent
+	// would not see the progress of an upgrade or a restore, and abandon it halfway.
+	Reporter StatusReporter
+}
+
+// StatusReporter reports the state of a controller's features.
+type StatusReporter interface {
+	// FeatureStatus returns the current state. It does no I/O, and is safe for concurrent use.
+	FeatureStatus() Status
+}
+
+// Remedy says how a program gets the named feature of package postgres/local, such as "probe".
+func Remedy(name string) string {
+	return "pass " + name + ".Feature() to local.Open; a wrapper of the controller must pass on Capabilities.Features"
 }
 
 // Of returns the features among a controller's capabilities.

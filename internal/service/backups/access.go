@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/format/redact"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -63,8 +64,10 @@ func (a access) Flush(ctx context.Context) error {
 		return ErrNotEnabled
 	case s.Backups.ReadOnly:
 		return whyReadOnly(*s.Backups)
-	case !isPrimary(r) || a.Copier == nil:
+	case !isPrimary(r):
 		return errNotPrimary
+	case a.Copier == nil:
+		return errors.New("this member cannot restore backups; " + feature.Remedy("restore"))
 	case r.Server.Archived == 0:
 		return errNoArchiver
 	}

@@ -25,8 +25,15 @@ func (f *Fake) Paths() postgres.Paths {
 // Capabilities implements postgres.Controller. A Fake has all of them except WALTail, TransferWAL and WatchExits.
 func (f *Fake) Capabilities() postgres.Capabilities {
 	caps := postgres.AllCapabilities(f)
-	caps.Features = feature.Capabilities{Prewarm: f, Upgrade: f}
+	caps.Features = feature.Capabilities{Prewarm: f, Upgrade: f, Reporter: f}
 	return caps
+}
+
+// FeatureStatus implements feature.StatusReporter.
+func (f *Fake) FeatureStatus() feature.Status {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return feature.Status{Upgrade: f.state.Upgrade, Indicators: f.state.Indicators}
 }
 
 // ObserveCached implements postgres.Controller.

@@ -52,8 +52,8 @@ type Features struct {
 	Monitor      Monitor
 }
 
-// Status returns the state of the features. It does no I/O.
-func (f *Features) Status() (st feature.Status) {
+// FeatureStatus implements feature.StatusReporter.
+func (f *Features) FeatureStatus() (st feature.Status) {
 	if f.UpgradeState != nil {
 		st.Upgrade = f.UpgradeState()
 	}
