@@ -14,6 +14,9 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // situation is a cluster and the members that fail in it.
@@ -110,13 +113,28 @@ func (s situation) lose(t *testing.T, play *Scenario) {
 	}
 }
 
+// whatIf makes a forecast from what a member reads from the DCS and hears from the other members.
+func whatIf(ctx context.Context, w *World, m *ha.Node, lost []string) (health.Forecast, error) {
+	snapshot, err := m.ReadSnapshot(ctx)
+	if err != nil {
+		return health.Forecast{}, err
+	}
+	state, report := cluster.FromSnapshot(snapshot), m.Report()
+	own := api.PollResult{Member: report.Name, Status: report.PeerStatus(wallClock(w.now))}
+	others := slices.DeleteFunc(slices.Clone(state.KnownMembers(state.Config.FailsafeMode)), func(other cluster.Member) bool {
+		return other.Name == report.Name || other.APIURL == ""
+	})
+	statuses := m.PollMembers(ctx, others)
+	return forecast.WhatIf(snapshot, append(statuses, own.WithUnreachable(api.UnreachableMembers(statuses))), lost...)
+}
+
 // forecastOf requests a forecast from one of the members, possibly one that is about to fail.
 func forecastOf(t *testing.T, w *World, lost []string) (f health.Forecast) {
 	t.Helper()
 	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.AgentRunning() && !n.isPatroni })]
 	err, done := error(nil), false
 	asked.runInAgent(func(ctx context.Context, m *ha.Node) {
-		f, err = m.WhatIf(ctx, lost...)
+		f, err = whatIf(ctx, w, m, lost)
 		done = true
 	})
 	require.True(t, w.RunUntil(5*time.Second, func() bool { return done }),
