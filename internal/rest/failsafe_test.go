@@ -46,7 +46,7 @@ func TestGrantAndVote(t *testing.T) {
 
 	q.To = "c"
 	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: grant.Stamp})
-	require.ErrorContains(t, err, `409 request reached member "a" of cluster "demo"; correct restapi.connect_address of "c"`)
+	require.ErrorContains(t, err, `409: request reached member "a" of cluster "demo"; correct restapi.connect_address of "c"`)
 	q.To = "a"
 	_, err = failsaferpc.RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
 		lease.VoteRequest{Stamp: grant.Stamp})

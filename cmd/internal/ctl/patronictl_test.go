@@ -97,7 +97,8 @@ func yamlContent(t *testing.T, output string) any {
 	if strings.HasPrefix(output, "--- \n") {
 		return regexp.MustCompile(`(?m)^[-+] *\w+:`).FindAllString(output, -1)
 	}
-	value, _, err := yaml11.Read([]byte(output), true)
+	// Python writes U+0085 as a line break, which reads back as a space. pgregent escapes it, and so keeps the value.
+	value, _, err := yaml11.Read([]byte(strings.ReplaceAll(output, `\N`, " ")), true)
 	require.NoError(t, err)
 	return value
 }
