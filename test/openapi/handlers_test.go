@@ -18,7 +18,6 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/hatest"
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -26,6 +25,7 @@ func withClient(t *testing.T, test func(*client)) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := hatest.Start(t, hatest.Options{Configure: func(c *ha.Config) {
 			c.Site = "east"
+			c.Postgres = withFakeChecks{c.Postgres}
 			c.Tags = ha.Tags{"rack": "7"}
 			c.Bootstrap = map[string]any{"failsafe_mode": true, "synchronous_mode": true}
 		}})
@@ -174,6 +174,17 @@ func callAsMember(c *client) {
 	}
 }
 
+// withFakeChecks adds fakeChecks to a controller.
+type withFakeChecks struct{ postgres.Controller }
+
+func (w withFakeChecks) Capabilities() postgres.Capabilities {
+	caps := w.Controller.Capabilities()
+	features := feature.Of(caps)
+	features.Verify, features.Inspect = fakeChecks{}, fakeChecks{}
+	caps.Features = features
+	return caps
+}
+
 // fakeChecks stands in for the features that a simulated server lacks.
 type fakeChecks struct{ feature.Verifier }
 
@@ -186,10 +197,8 @@ func (fakeChecks) Inspect(context.Context) (feature.Inspection, error) {
 }
 
 func restartMembers(c *client) {
-	faked := *c
-	faked.services = &rest.Services{Inspector: fakeChecks{}, Verifier: fakeChecks{}}
-	faked.expect(200, "pg2", "POST /verify", `{"checkpoint_only": true, "max_rate": 10}`)
-	faked.expect(200, "pg2", "GET /diagnostics", "")
+	c.expect(200, "pg2", "POST /verify", `{"checkpoint_only": true, "max_rate": 10}`)
+	c.expect(200, "pg2", "GET /diagnostics", "")
 	c.expect(200, "pg2", "POST /restart", "")
 	c.expect(503, "pg2", "POST /restart", `{"role": "primary"}`)
 	c.expect(503, "pg1", "POST /reinitialize", "")
