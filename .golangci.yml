@@ -200,7 +200,7 @@ linters:
         base:
           files: ["**/internal/agent/component/*.go", "**/internal/agent/journal/*.go", "!$test"]
           list-mode: lax
-          allow: [github.com/pgregent/pgregent/internal/agent/component]
+          allow: [github.com/pgregent/pgregent/internal/agent/component, github.com/pgregent/pgregent/internal/agent/sched]
           deny:
             - { pkg: github.com/pgregent/pgregent/internal/agent/, desc: "this package is below the other components" }
         pure:

@@ -13,14 +13,6 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// put stores value under k.
-func put(t *testing.T, s dcs.Store, value string) {
-	t.Helper()
-	if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", []byte(value))}}); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // value returns what s reads under k, or "-" when it is absent.
 func value(t *testing.T, s dcs.Store) string {
 	t.Helper()

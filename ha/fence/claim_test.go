@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/wire/guardclient"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardclient"
 )
 
 // Two nodes with one data directory would kill each other's server. The second is rejected before it starts a guard,

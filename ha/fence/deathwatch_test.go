@@ -17,9 +17,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/wire/guardclient"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/guardclient"
 )
 
 // The death of the postmaster would end the wait of a commit for its standby, and a busy session would read its rows

@@ -29,7 +29,6 @@ type Policy struct {
 	CloneFromRepository bool `json:"clone_from_repository,omitempty"`
 }
 
-
 // TimeOfDay parses At. Only the hour and the minute of the result are meaningful.
 func (p Policy) TimeOfDay() (time.Time, error) { return time.Parse("15:04", p.At) }
 

@@ -13,7 +13,7 @@ import (
 func TestPhases(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
 	phase := func(name string, s int) events.Phase {
-		return events.Phase{name, events.Seconds(time.Duration(s) * time.Second)}
+		return events.Phase{Name: name, Took: events.Seconds(time.Duration(s) * time.Second)}
 	}
 	o := Outage{Began: at(100), Ended: at(110)}
 	op := func(began int) events.Event {

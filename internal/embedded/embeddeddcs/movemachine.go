@@ -9,10 +9,10 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/wire/guardclient"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
+	"github.com/pgregent/pgregent/internal/wire/guardclient"
 )
 
 // movingMachine implements ops.MovingMachine.

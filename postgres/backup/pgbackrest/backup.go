@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Backup implements backup.Repository.

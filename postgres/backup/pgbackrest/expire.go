@@ -6,8 +6,8 @@ import (
 	"path"
 	"slices"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Expire implements backup.Repository. It ignores a label that the repository lacks, so that it can be repeated.

@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Current versions of pgBackRest lack the command repo-put. But archive-push stores any file whose name is not that of a WAL

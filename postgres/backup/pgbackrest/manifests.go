@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // Each backup has a manifest and a copy of it, and restores with either. But pgBackRest takes a backup without the former for

@@ -18,8 +18,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/postgres/backup"
 )
 
 // StandbyConfig configures backups that read their files from a standby, through pgBackRest's TLS server. Both members need the
