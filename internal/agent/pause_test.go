@@ -91,14 +91,14 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		n := b.others()[0]
+		n, other := b.others()[0], b.others()[1]
 		b.pause(true)
 		n.fake.FailMethod("Promote", errors.New("out of memory"))
 		b.ask(b.leader().name, n.name)
 		b.until("the promotion was attempted", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
 		refuse(n)
 		b.until("the member refuses the promotion", 20*time.Second, func() bool { return n.node.Report().Ineligible != "" })
-		b.ask("", b.others()[1].name)
+		b.ask("", other.name)
 		for range 4 {
 			<-time.After(2 * time.Second)
 			c, err := n.node.ReadCluster(t.Context())
@@ -108,6 +108,10 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 			require.True(t, known)
 			require.Greater(t, n.node.Report().LeaseLeft, 4*time.Second)
 		}
+		// The member would otherwise carry out the request as soon as it is the primary.
+		c, err := n.node.ReadCluster(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, ops.WriteFailoverKey(t.Context(), n.node, cluster.Failover{Key: c.Failover.Key}, nil))
 		n.fake.FailMethod("Promote", nil)
 		n.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
 		b.until("the member is the leader", 40*time.Second, func() bool { return b.leader() == n })
