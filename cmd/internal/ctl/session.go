@@ -16,7 +16,7 @@ func (a *app) newCommandWithClusterArg(use, short string, f func(context.Context
 	return a.newPerClusterCommand(use, short, (*session).readForChange, f)
 }
 
-// newReadOnlyCommand is like newCommandWithClusterArg for a read-only command. See readOrFallBack.
+// newReadOnlyCommand returns a command that changes nothing, and so may use a member's cached copy if the DCS is unreachable.
 func (a *app) newReadOnlyCommand(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return a.newPerClusterCommand(use, short, (*session).readOrFallBack, f)
 }

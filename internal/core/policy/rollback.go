@@ -74,7 +74,7 @@ func endsInOverwrittenWAL(v View) bool {
 // IsRolledBack reports whether this node may lack commits that it once had. Such a node neither becomes the leader nor
 // counts toward another candidate's quorum, unless an operator forces a failover to it.
 //
-// It is the only source of that fact. The member reports it to peers as RolledBack in its status and, when it releases the
+// Every report of a rollback derives from this function. Peers see RolledBack in the status and, when the member releases the
 // lease, in the lease metadata. Operators see it as ReasonRolledBack, as the problem problemcode.RolledBack, and as RolledBack
 // in the event of the next leader change.
 func IsRolledBack(v View) bool { return whyRolledBack(v).Applies() }
