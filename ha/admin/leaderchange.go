@@ -170,7 +170,9 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 		}
 		leader := s.Leader.Name
 		isOtherMember := request.Candidate != "" && leader != request.Candidate
-		switch {
+		switch former := ops.FormerNewLeader(before.Cluster, s.Cluster, request.Failover); {
+		case former != "":
+			return LeaderChange{Leader: former}, nil
 		case s.Failover.Requested():
 			if m, _ := s.Member(previous); m.IsInPlannedShutdown() {
 				deadline = time.Now().Add(before.Config.TTL + leaderChangeTimeout)

@@ -85,7 +85,7 @@ func ChangeLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluste
 	}
 	err = WriteFailoverKey(ctx, m, f, nil)
 	if err == nil && f.ScheduledAt.IsZero() {
-		leader, err = awaitNewLeader(ctx, m, kind, f, s.Leader.Name)
+		leader, err = awaitNewLeader(ctx, m, kind, f, s.Cluster)
 	}
 	// A caller that merely stops waiting does not cancel its request.
 	hasGivenUp := errors.Is(err, api.ErrOutcomeUnknown) && ctx.Err() == nil
@@ -196,8 +196,8 @@ const (
 // awaitNewLeader waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
 // request is discarded. It returns the new leader. Its timeout does not run while the old leader reports that it is
 // preparing or shutting down, both of which are limited.
-func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluster.Failover, old string) (leader string, err error) {
-	r := m.Report()
+func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f cluster.Failover, before cluster.Cluster) (leader string, err error) {
+	old, r := before.Leader.Name, m.Report()
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
 		limit = max(limit, min(r.TTL+10*time.Second, time.Minute))
@@ -213,8 +213,10 @@ func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f clus
 		current := s.Leader.Name
 		hasChanged := current != "" && current != old
 		hasEnded := current == old || s.Failover.Refused != ""
-		switch {
+		switch former := FormerNewLeader(before, s.Cluster, f); {
 		case err != nil:
+		case former != "":
+			return former, nil
 		case hasChanged && !LeaderIsPromoted(s.Cluster):
 			lastState = ": " + current + " is the leader but does not accept writes yet"
 		case hasChanged:
@@ -244,6 +246,23 @@ func awaitNewLeader(ctx context.Context, m Member, kind LeaderChangeKind, f clus
 			return "", &api.Refusal{Text: text, Err: errors.Join(api.ErrOutcomeUnknown, context.Cause(ctx))}
 		}
 	}
+}
+
+// FormerNewLeader returns the member that has fulfilled the request f and is no longer the leader, or "". A callback can start
+// the next switchover before the caller of the first one reads the DCS again, and only the history key then shows the
+// promotion. before is the state of the cluster when f was made.
+func FormerNewLeader(before, now cluster.Cluster, f cluster.Failover) string {
+	previous, _ := before.Member(before.Leader.Name)
+	timeline := max(before.History.Timeline(), previous.Timeline)
+	for _, line := range now.History.Lines {
+		isLater := timeline != 0 && line.Timeline >= timeline
+		isRequested := line.NewLeader != before.Leader.Name && (f.Candidate == "" || line.NewLeader == f.Candidate)
+		hasSuccessor := now.Leader.Name != "" && now.Leader.Name != line.NewLeader
+		if isLater && isRequested && hasSuccessor {
+			return line.NewLeader
+		}
+	}
+	return ""
 }
 
 // LeaderIsPromoted reports whether the leader's PostgreSQL is running as primary or standby leader.
