@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -43,14 +41,10 @@ type comparisonClient interface {
 
 // leaderComparer runs the comparisons, and keeps the latest result.
 type leaderComparer struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	tasks    *tasks
-	scripts  *scripts
-	client   comparisonClient // nil if the peers' client cannot request comparisons
+	pgserver.Env
+	tasks   *tasks
+	scripts *scripts
+	client  comparisonClient // nil if the peers' client cannot request comparisons
 
 	running   bool
 	startedAt time.Duration
@@ -64,12 +58,12 @@ func (c *leaderComparer) run(ctx context.Context) {
 	for sched.Sleep(ctx, c.Host, comparisonInterval/3) {
 		interval := idleComparisonInterval
 		isUnsettled := c.result.Error != "" || problemcode.DegradationCause(c.result.Differences) != ""
-		if isUnsettled || c.replayed != c.server.Replayed {
+		if isUnsettled || c.replayed != c.Server.Replayed {
 			interval = comparisonInterval
 		}
-		isDue := c.store.Leader.Name != c.Self.Name && c.Host.Now()-c.startedAt >= interval
-		hasNewLeader := c.store.Leader.Name != "" && c.store.Leader.Name != c.leader.Name
-		if c.server.Responding && (isDue || hasNewLeader) {
+		isDue := c.Store.Leader.Name != c.Self.Name && c.Host.Now()-c.startedAt >= interval
+		hasNewLeader := c.Store.Leader.Name != "" && c.Store.Leader.Name != c.leader.Name
+		if c.Server.Responding && (isDue || hasNewLeader) {
 			c.refresh(ctx)
 		}
 	}
@@ -100,7 +94,7 @@ func (c *leaderComparer) refresh(ctx context.Context) {
 	}
 	c.running = true
 	c.startedAt = c.Host.Now()
-	c.replayed = c.server.Replayed
+	c.replayed = c.Server.Replayed
 	c.result = c.compareWithLeader(ctx)
 	c.publishDegradation(ctx, c.result.Differences)
 	c.running = false
@@ -113,18 +107,18 @@ func (c *leaderComparer) compareWithLeader(ctx context.Context) api.Comparison {
 	if err != nil {
 		return api.Comparison{Member: c.Self.Name, Differences: c.result.Differences, Error: err.Error()}
 	}
-	c.leader.Name = cmp.Or(c.store.Leader.Name, c.leader.Name)
+	c.leader.Name = cmp.Or(c.Store.Leader.Name, c.leader.Name)
 	self := compare.Member{Name: c.Self.Name, Profile: profile}
 	result := api.Comparison{Member: self.Name, Profile: profile, Differences: compare.AlterSystemConflicts(self)}
 	if c.leader.Name == self.Name {
 		c.leader = self
 	}
 	// A member with the tag nofailover never replaces the leader, and may be set up for another purpose.
-	if c.leader.Name == self.Name || c.config.Tags().NoFailover() {
+	if c.leader.Name == self.Name || c.Config.Tags().NoFailover() {
 		result.Differences = append(result.Differences, compare.FindBrokenCommands(self, self)...)
 		return result
 	}
-	leader, isPresent := c.store.Member(c.leader.Name)
+	leader, isPresent := c.Store.Member(c.leader.Name)
 	switch theirs, err := c.requestComparison(ctx, leader); {
 	case isPresent && errors.Is(err, errors.ErrUnsupported):
 		c.leader.Profile = feature.Profile{}
@@ -137,17 +131,17 @@ func (c *leaderComparer) compareWithLeader(ctx context.Context) api.Comparison {
 		c.leader.Profile = theirs.Profile
 	}
 	result.Differences = slices.Concat(result.Differences, compare.FindBrokenCommands(self, c.leader),
-		compare.FindStandbyDifferences(self, c.leader, c.config.Settings.Roles))
+		compare.FindStandbyDifferences(self, c.leader, c.Config.Settings.Roles))
 	return result
 }
 
 func (c *leaderComparer) queryLocalProfile(ctx context.Context) (feature.Profile, error) {
-	if !c.server.Responding || c.tasks.Current != nil { // A new session could delay a shutdown.
+	if !c.Server.Responding || c.tasks.Current != nil { // A new session could delay a shutdown.
 		return feature.Profile{}, errors.New("PostgreSQL is not responding, or is changing its state")
 	}
 	ctx, cancel := c.Host.WithTimeout(ctx, profileTimeout)
 	defer cancel()
-	profile, err := c.postgres.Profile(ctx)
+	profile, err := c.Postgres.Profile(ctx)
 	if err != nil {
 		return profile, err
 	}

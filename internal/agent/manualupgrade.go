@@ -7,14 +7,11 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -29,11 +26,7 @@ const standbySignalTimeout = 10 * time.Second
 
 // standbySignalKeeper removes standby.signal from the last primary while pg_upgrade may have to run, and restores it afterwards.
 type standbySignalKeeper struct {
-	component.Env
-	store         *dcsstate.Store
-	config        *settings.Config
-	postgres      *pgserver.Controller
-	server        *pgserver.Server
+	pgserver.Env
 	guard         *fencing.Guard
 	lease         *leaseholder.Holder
 	lineage       *lineage.Tracker
@@ -43,27 +36,27 @@ type standbySignalKeeper struct {
 // isLastPrimaryOfPausedCluster reports whether the data directory is that of the last leader's primary in a paused cluster.
 // It then has no standby.signal, with which pg_upgrade fails.
 func (k *standbySignalKeeper) isLastPrimaryOfPausedCluster() bool {
-	return k.config.Pause && k.isLastPrimary()
+	return k.Config.Pause && k.isLastPrimary()
 }
 
 // isLastPrimary reports whether the data directory is that of the last leader's primary, as far as this node knows.
 func (k *standbySignalKeeper) isLastPrimary() bool {
 	record, _, valid, _ := k.lease.Record()
-	leader := k.store.Leader.Name // A Patroni member does not write the lease record.
+	leader := k.Store.Leader.Name // A Patroni member does not write the lease record.
 	isLastLeader := valid && record.Holder == k.Self.Name && (leader == "" || leader == k.Self.Name)
-	if k.config.StandbyCluster || !k.postgres.CanSetStandbySignal() {
+	if k.Config.StandbyCluster || !k.Postgres.CanSetStandbySignal() {
 		return false
 	}
-	isReplaced := k.lineage.StandbySignalState.Replaced || k.store.HasOtherPrimary(k.Self.Name) // by a manual promotion
+	isReplaced := k.lineage.StandbySignalState.Replaced || k.Store.HasOtherPrimary(k.Self.Name) // by a manual promotion
 	return isLastLeader && k.hasPrimaryData() && !isReplaced
 }
 
 // hasPrimaryData reports whether a primary has last written the data directory, and it is not a restored backup.
 func (k *standbySignalKeeper) hasPrimaryData() bool {
-	c := k.server.Control
+	c := k.Server.Control
 	isBackup := c.BackupLabel || c.SignalRecovery || c.Restore.Prepared
 	inRecovery := c.State == postgres.ControlInArchiveRecovery || c.State == postgres.ControlShutDownInRecovery
-	return k.server.Data == postgres.DataReady && !isBackup && !inRecovery
+	return k.Server.Data == postgres.DataReady && !isBackup && !inRecovery
 }
 
 // mustRemove reports whether standby.signal exists although the data directory is that of the last primary
@@ -71,7 +64,7 @@ func (k *standbySignalKeeper) hasPrimaryData() bool {
 // operator who creates it again wants a standby.
 func (k *standbySignalKeeper) mustRemove() bool {
 	alreadyRemoved := k.lineage.StandbySignalState.SignalRemovedFor == k.lastPrimaryRunID()
-	return k.server.Control.SignalStandby && !alreadyRemoved && k.isLastPrimaryOfPausedCluster()
+	return k.Server.Control.SignalStandby && !alreadyRemoved && k.isLastPrimaryOfPausedCluster()
 }
 
 // lastPrimaryRunID identifies the last occasion on which the guard wrote standby.signal.
@@ -84,11 +77,11 @@ func (k *standbySignalKeeper) lastPrimaryRunID() string {
 func (k *standbySignalKeeper) trackOtherPrimaryWhileStopped() {
 	m := k.lineage.StandbySignalState
 	switch {
-	case !k.config.Pause:
+	case !k.Config.Pause:
 		m = lineage.StandbySignalState{}
-	case k.lease.HoldsLease() && k.server.RunsAsPrimary():
+	case k.lease.HoldsLease() && k.Server.RunsAsPrimary():
 		m.Replaced = false
-	case k.store.HasOtherPrimary(k.Self.Name) && !k.server.RunsAsPrimary() && k.hasPrimaryData():
+	case k.Store.HasOtherPrimary(k.Self.Name) && !k.Server.RunsAsPrimary() && k.hasPrimaryData():
 		m.Replaced = true
 	}
 	k.lineage.SetStandbySignalState(m)
@@ -98,22 +91,22 @@ func (k *standbySignalKeeper) trackOtherPrimaryWhileStopped() {
 // can run. Afterwards it creates the file again, so that a server started without the agent is read-only (hazard A17).
 // It runs at the end of an HA cycle in which no task is running.
 func (k *standbySignalKeeper) reconcile(ctx context.Context) {
-	if !k.postgres.CanSetStandbySignal() || k.guard.Err != nil || !k.store.HasRead {
+	if !k.Postgres.CanSetStandbySignal() || k.guard.Err != nil || !k.Store.HasRead {
 		return
 	}
 	k.trackOtherPrimaryWhileStopped()
-	if k.guard.Postmaster.Running && !k.server.RunsAsPrimary() {
+	if k.guard.Postmaster.Running && !k.Server.RunsAsPrimary() {
 		return // A starting server may be about to read the file.
 	}
 	// A directory of another database system is left alone. It may be the target of a running pg_upgrade.
-	isManaged := k.server.Control.SystemID == k.store.Initialize.SystemID
-	missing := !k.server.Control.SignalStandby && k.hasPrimaryData() && isManaged && !k.isLastPrimaryOfPausedCluster()
+	isManaged := k.Server.Control.SystemID == k.Store.Initialize.SystemID
+	missing := !k.Server.Control.SignalStandby && k.hasPrimaryData() && isManaged && !k.isLastPrimaryOfPausedCluster()
 	if !missing && !k.mustRemove() {
 		return
 	}
 	run := k.lastPrimaryRunID()
-	k.postgres.TryRunInBackground(ctx, "standby.signal", standbySignalTimeout, func(ctx context.Context) error {
-		if err := k.postgres.SetStandbySignal(ctx, missing); err != nil {
+	k.Postgres.TryRunInBackground(ctx, "standby.signal", standbySignalTimeout, func(ctx context.Context) error {
+		if err := k.Postgres.SetStandbySignal(ctx, missing); err != nil {
 			return err
 		}
 		m := k.lineage.StandbySignalState
@@ -135,15 +128,15 @@ func (k *standbySignalKeeper) reconcile(ctx context.Context) {
 // the next guard writes the file again when it starts, and removes it only under a lease. The file protects only against
 // starts without the agent, which Config.RemoveStandbySignalOnExit rules out.
 func (k *standbySignalKeeper) removeOnExit(ctx context.Context) {
-	hasOtherMembers := slices.ContainsFunc(k.store.Members, func(m cluster.Member) bool {
+	hasOtherMembers := slices.ContainsFunc(k.Store.Members, func(m cluster.Member) bool {
 		return m.Name != k.Self.Name && m.State != cluster.StateStopped
 	})
-	isShutDown := k.server.Control.State == postgres.ControlShutDown && !k.guard.Postmaster.Running
-	if !k.removesOnExit || k.store.ReadErr != nil || hasOtherMembers || !isShutDown || !k.isLastPrimary() {
+	isShutDown := k.Server.Control.State == postgres.ControlShutDown && !k.guard.Postmaster.Running
+	if !k.removesOnExit || k.Store.ReadErr != nil || hasOtherMembers || !isShutDown || !k.isLastPrimary() {
 		return
 	}
 	if err := sched.RunWithTimeout(ctx, k.Host, standbySignalTimeout, func(ctx context.Context) error {
-		return k.postgres.SetStandbySignal(ctx, false)
+		return k.Postgres.SetStandbySignal(ctx, false)
 	}); err != nil {
 		k.Log.Warn("failed to remove standby.signal; remove it before running pg_upgrade", "error", err)
 		return

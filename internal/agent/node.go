@@ -151,6 +151,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.config = settings.New(env, n.store, c.settingsOptions(deps.Postgres.Capabilities()))
 	n.postgres = pgserver.NewController(env, deps.Postgres)
 	n.server = pgserver.New(env, n.store, n.config, n.postgres, n.writeTracker)
+	serverEnv := pgserver.Env{Env: env, Store: n.store, Config: n.config, Postgres: n.postgres, Server: n.server}
 	n.guard = fencing.New(env, n.writeTracker, deps.Machine, c.FenceRequired)
 	n.lease = leaseholder.New(env, n.store, n.config, n.guard)
 
@@ -158,23 +159,22 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.publisher = newPublisher(env, callbackrunner.New(c.Callbacks, env.Log), n.isBootstrapping)
 	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
 
-	n.peers = peers.NewPoller(env, n.store, n.config, n.postgres, n.server, n.lease, deps.Peers)
+	n.peers = peers.NewPoller(serverEnv, n.lease, deps.Peers)
 	n.reachability = peers.NewReachabilityMonitor(env, n.store, n.server, n.peers)
-	n.revocation = peers.NewLeaseRevoker(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers,
-		n.report.setLeaderUnreachable)
+	n.revocation = peers.NewLeaseRevoker(serverEnv, n.lease, n.peers, n.report.setLeaderUnreachable)
 	n.lineage = lineage.NewTracker(env, n.server, n.guard)
-	n.rollback = lineage.NewRollbackDetector(env, n.store, n.config, n.postgres, n.server, n.guard, n.lease, n.peers, n.lineage)
-	n.formerRemote = lineage.NewFormerRemoteMonitor(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
+	n.rollback = lineage.NewRollbackDetector(serverEnv, n.guard, n.lease, n.peers, n.lineage)
+	n.formerRemote = lineage.NewFormerRemoteMonitor(serverEnv, n.lease, n.lineage)
 
-	n.syncRep = replication.NewSync(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage, n.peers)
-	n.archive = replication.NewBacklogArchiver(env, n.store, n.config, n.postgres, n.server, n.lease)
-	n.slots = replication.NewSlots(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers, n.archive)
-	n.walAvailability = replication.NewWALRemovalDetector(env, n.store, n.config, n.postgres, n.server)
-	n.replay = replication.NewReplayMonitor(env, n.store, n.config, n.postgres, n.server)
+	n.syncRep = replication.NewSync(serverEnv, n.lease, n.lineage, n.peers)
+	n.archive = replication.NewBacklogArchiver(serverEnv, n.lease)
+	n.slots = replication.NewSlots(serverEnv, n.lease, n.peers, n.archive)
+	n.walAvailability = replication.NewWALRemovalDetector(serverEnv)
+	n.replay = replication.NewReplayMonitor(serverEnv)
 	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, n.publisher.notifyLeaseDeadline)
 
-	n.pageSender = prewarm.NewSender(env, n.store, n.config, n.postgres, n.server, deps.Peers)
-	n.pageLoader = prewarm.NewLoader(env, n.store, n.config, n.postgres, n.server)
+	n.pageSender = prewarm.NewSender(serverEnv, deps.Peers)
+	n.pageLoader = prewarm.NewLoader(serverEnv)
 
 	n.tasks = newTasks(env, n.stateDir, n.config, n.server, n.guard, n.tracer)
 	n.walTransfer = &walTransfer{Env: env, store: n.store, postgres: n.postgres, server: n.server, lease: n.lease, tasks: n.tasks,
@@ -185,8 +185,8 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.preparer = &preparer{Env: env, store: n.store, config: n.config, server: n.server, tracer: n.tracer, prober: n.prober,
 		pageSender: n.pageSender, isUrgent: func() bool { return n.stopping || n.detaching || n.preferOtherLeaderReason() != "" }}
 	n.rolling = &rollingRestarter{Env: env, store: n.store, server: n.server, lease: n.lease}
-	n.standbySignal = &standbySignalKeeper{Env: env, store: n.store, config: n.config, postgres: n.postgres, server: n.server,
-		guard: n.guard, lease: n.lease, lineage: n.lineage, removesOnExit: c.RemoveStandbySignalOnExit}
+	n.standbySignal = &standbySignalKeeper{Env: serverEnv, guard: n.guard, lease: n.lease, lineage: n.lineage,
+		removesOnExit: c.RemoveStandbySignalOnExit}
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.restore = restore.New(env, n.store, n.server, c.Restorer)
 	n.requests = newRequests(env, n.config, n.server)
@@ -194,8 +194,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
 	n.sessions = &sessionMonitor{Env: env, store: n.store, postgres: n.postgres, guard: n.guard, tasks: n.tasks,
 		isBootstrapping: n.isBootstrapping}
-	n.comparer = &leaderComparer{Env: env, store: n.store, config: n.config, postgres: n.postgres, server: n.server, tasks: n.tasks,
-		scripts: n.scripts}
+	n.comparer = &leaderComparer{Env: serverEnv, tasks: n.tasks, scripts: n.scripts}
 	n.comparer.client, _ = c.Peers.(comparisonClient)
 	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
 	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)

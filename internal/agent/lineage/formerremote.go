@@ -6,10 +6,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -18,29 +16,20 @@ import (
 // partitioned or has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the
 // leader polls the remote cluster and reports a problem.
 type FormerRemoteMonitor struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	lease    *leaseholder.Holder
-	lineage  *Tracker
+	pgserver.Env
+	lease   *leaseholder.Holder
+	lineage *Tracker
 
 	polling    bool
 	lastPollAt time.Duration // time of the last poll
 }
 
 // NewFormerRemoteMonitor returns a FormerRemoteMonitor that has not polled yet.
-func NewFormerRemoteMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, lineage *Tracker) *FormerRemoteMonitor {
+func NewFormerRemoteMonitor(env pgserver.Env, lease *leaseholder.Holder, lineage *Tracker) *FormerRemoteMonitor {
 	return &FormerRemoteMonitor{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		lease:    lease,
-		lineage:  lineage,
+		Env:     env,
+		lease:   lease,
+		lineage: lineage,
 	}
 }
 
@@ -54,13 +43,13 @@ const (
 // Reconcile records the remote cluster while it is followed, and polls it afterwards.
 func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 	now, date := f.Host.Now(), f.Host.Date()
-	if f.config.StandbyCluster {
-		f.lineage.setFollowedRemote(remoteAddress{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
+	if f.Config.StandbyCluster {
+		f.lineage.setFollowedRemote(remoteAddress{Host: f.Config.Remote.Host, Port: f.Config.Remote.Port})
 	}
 	to := f.lineage.FollowedRemote
-	f.config.SetFormerRemote(to.Host, to.Port)
+	f.Config.SetFormerRemote(to.Host, to.Port)
 	_, isLeader := f.lease.LatestEpoch()
-	isPromoted := isLeader && !f.config.StandbyCluster && f.server.Role == postgres.RolePrimary
+	isPromoted := isLeader && !f.Config.StandbyCluster && f.Server.Role == postgres.RolePrimary
 	if !isPromoted || to.Host == "" {
 		f.Problems.Clear(problemcode.RemotePrimaryWritable)
 		return
@@ -80,7 +69,7 @@ func (f *FormerRemoteMonitor) Reconcile(ctx context.Context) {
 	f.Host.Go(func() {
 		call, cancel := f.Host.WithTimeout(ctx, 2*component.ProbeTimeout)
 		defer cancel()
-		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
+		got, err := f.Postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
 			Port: to.Port, Remote: true})
 		f.Inbox.Post(func() { f.handlePollResult(to, got, err) })
 	})
@@ -93,11 +82,11 @@ func (f *FormerRemoteMonitor) handlePollResult(to remoteAddress, got postgres.Ti
 	cause, remedy := "", ""
 	switch {
 	case to != f.lineage.FollowedRemote || err != nil:
-	case got.SystemID != f.server.Control.SystemID,
-		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
+	case got.SystemID != f.Server.Control.SystemID,
+		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.Server.Timeline: // It follows this cluster.
 		f.lineage.setFollowedRemote(remoteAddress{})
 	case !got.Replica:
-		host, port, _ := f.store.StandbyClusterHostPort()
+		host, port, _ := f.Store.StandbyClusterHostPort()
 		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+
 			"also accepts writes, so the two are diverging", to.Host, to.Port)
 		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+

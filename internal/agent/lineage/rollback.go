@@ -12,13 +12,11 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -30,15 +28,11 @@ import (
 // RollbackDetector detects and remembers that this member or its primary has lost WAL. "Rolled-back data" in
 // docs/internals/arguments.md gives the safety argument.
 type RollbackDetector struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	guard    *fencing.Guard
-	lease    *leaseholder.Holder
-	peers    *peers.Poller
-	lineage  *Tracker
+	pgserver.Env
+	guard   *fencing.Guard
+	lease   *leaseholder.Holder
+	peers   *peers.Poller
+	lineage *Tracker
 
 	// The next fields describe this node as the primary of epoch; see policy.Rollback.
 	epoch                uint64
@@ -59,25 +53,20 @@ type commitWaitStart struct {
 }
 
 // NewRollbackDetector returns a RollbackDetector that knows of no lost WAL.
-func NewRollbackDetector(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller,
+func NewRollbackDetector(env pgserver.Env, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller,
 	lineage *Tracker) *RollbackDetector {
 	return &RollbackDetector{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		guard:    guard,
-		lease:    lease,
-		peers:    peers,
-		lineage:  lineage,
+		Env:     env,
+		guard:   guard,
+		lease:   lease,
+		peers:   peers,
+		lineage: lineage,
 	}
 }
 
 // Observe updates what is known from the latest observation of PostgreSQL and the DCS.
 func (r *RollbackDetector) Observe() {
-	s := r.server.Status
+	s := r.Server.Status
 	epoch, open := r.lease.LatestEpoch()
 	if !open && !r.lease.NeedsRelease() {
 		epoch = 0
@@ -108,7 +97,7 @@ func (r *RollbackDetector) Observe() {
 		// notice it during a pause or without the lease, and the node could later be elected with that WAL.
 		r.lineage.markPrimaryOnRolledBackData(at.Timeline)
 	}
-	isRecordCurrent := known && r.store.ReadErr == nil
+	isRecordCurrent := known && r.Store.ReadErr == nil
 	if s.Role == postgres.RoleReplica && isRecordCurrent && at.LSN >= recorded.LSN {
 		r.verifiedPostmasterStart = s.PostmasterStart
 	}
@@ -133,7 +122,7 @@ func (r *RollbackDetector) overwrittenWALEnd() wal.Position {
 
 // View returns the policy's view of r.
 func (r *RollbackDetector) View() policy.Rollback {
-	s := r.server.Status
+	s := r.Server.Status
 	standby := s.Responding && s.Role == postgres.RoleReplica
 	return policy.Rollback{
 		Flushed:     r.knownFlushedPosition,
@@ -191,7 +180,7 @@ func skippedWALCheck(reason policy.Reason) bool {
 
 // FlushedWALToPublish returns the positions to publish with the next write of the lease, given the published ones.
 func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
-	s := r.server.Status
+	s := r.Server.Status
 	if metadata.StandbyLeader {
 		return cluster.FlushedWAL{}
 	}
@@ -215,7 +204,7 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 	if !runsPrimary || !s.History.Known() || s.Control.SystemID == "" {
 		return metadata.Flushed
 	}
-	if id := r.store.Initialize; id.Valid() && id.SystemID != s.Control.SystemID {
+	if id := r.Store.Initialize; id.Valid() && id.SystemID != s.Control.SystemID {
 		return metadata.Flushed // Another database system was started during a pause.
 	}
 	f := metadata.Flushed.ForSystemID(s.Control.SystemID).ClampToHistory(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
@@ -236,16 +225,16 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 		raise(r.Self.Name, r.knownFlushedPosition.LSN)
 	}
 	for _, w := range s.Walsenders {
-		if m, ok := r.store.Member(w.ApplicationName); ok && m.Name != r.Self.Name {
+		if m, ok := r.Store.Member(w.ApplicationName); ok && m.Name != r.Self.Name {
 			raise(m.Name, w.Flushed)
 			raise(m.Name, w.Replayed)
 		}
 	}
 	return f.FilterMembers(func(name string) bool {
-		_, present := r.store.Member(name)
-		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
+		_, present := r.Store.Member(name)
+		voter := r.Store.Sync.IsVoter(name) || strings.EqualFold(r.Store.Sync.Leader, name)
 		isMember := name == r.Self.Name || present
-		return isMember || voter || r.server.IsStreamingTo(name)
+		return isMember || voter || r.Server.IsStreamingTo(name)
 	})
 }
 
@@ -255,8 +244,8 @@ func (r *RollbackDetector) FlushedWALToPublish(metadata cluster.LeaseMetadata, a
 // Only the WAL before that start can hold commits that did not wait. If the standbys had to catch up with the current
 // position instead, a bulk load that begins soon after a promotion would prevent a failover for as long as it runs.
 func (r *RollbackDetector) trackCommitWait(end wal.LSN) bool {
-	s := r.server.Status
-	waits := r.store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit)
+	s := r.Server.Status
+	waits := r.Store.Config.SynchronousMode != "" && s.SyncNames != "" && cluster.WaitsForStandbys(s.SyncCommit)
 	switch {
 	case !waits:
 		r.waitStart = commitWaitStart{}
@@ -269,10 +258,10 @@ func (r *RollbackDetector) trackCommitWait(end wal.LSN) bool {
 // syncStandbysWithinMaxLag reports whether no standby in the key sync is more than maximum_lag_on_failover behind a
 // position.
 func (r *RollbackDetector) syncStandbysWithinMaxLag(lsn wal.LSN) bool {
-	s := r.server.Status
-	for _, name := range r.store.Sync.Standbys {
+	s := r.Server.Status
+	for _, name := range r.Store.Sync.Standbys {
 		if !slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
-			return strings.EqualFold(w.ApplicationName, name) && int64(lsn-w.Flushed) <= r.store.Config.MaximumLagOnFailover
+			return strings.EqualFold(w.ApplicationName, name) && int64(lsn-w.Flushed) <= r.Store.Config.MaximumLagOnFailover
 		}) {
 			return false
 		}
@@ -284,10 +273,10 @@ func (r *RollbackDetector) syncStandbysWithinMaxLag(lsn wal.LSN) bool {
 // release must not say where the WAL ends: members would conclude that reaching that position means having every
 // commit.
 func (r *RollbackDetector) MetadataForRelease(metadata cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
-	if metadata.StandbyLeader || r.config.StandbyCluster {
+	if metadata.StandbyLeader || r.Config.StandbyCluster {
 		return metadata
 	}
-	f := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
+	f := metadata.Flushed.ForSystemID(r.Server.Control.SystemID)
 	if r.knownFlushedPosition.LSN != 0 && f.SystemID != "" {
 		f = f.WithMemberAdvanced(r.Self.Name, r.knownFlushedPosition)
 		f.Primary = r.Self.Name
@@ -317,7 +306,7 @@ var ErrStartDeclined = errors.New("PostgreSQL was not started on its old timelin
 // VerifyCleanShutdown verifies that the data directory still holds the clean shutdown that a restart has just made. If
 // not, it makes the full check.
 func (r *RollbackDetector) VerifyCleanShutdown(ctx context.Context) error {
-	control := r.server.ObserveNow(ctx).Control
+	control := r.Server.ObserveNow(ctx).Control
 	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.knownFlushedPosition) < 0 {
 		return r.VerifyNoWALLost(ctx, false)
 	}
@@ -335,10 +324,10 @@ func (r *RollbackDetector) VerifyCleanShutdown(ctx context.Context) error {
 // still detected if it reaches back before the agent's last observation, or before the position of a standby that responds.
 func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context, onGrants bool) error {
 	standbys := r.queryStandbyPositions(ctx)
-	end, err := r.postgres.WALEnd(ctx)
+	end, err := r.Postgres.WALEnd(ctx)
 	var flushEnd wal.LSN
 	if err == nil {
-		flushEnd, err = r.postgres.FlushedWALEnd(ctx, end)
+		flushEnd, err = r.Postgres.FlushedWALEnd(ctx, end)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -360,7 +349,7 @@ func (r *RollbackDetector) VerifyNoWALLost(ctx context.Context, onGrants bool) e
 func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition, onGrants bool) error {
 	own := r.lineage.LocalBranch()
 	metadata, _ := r.lease.Metadata()
-	recorded := metadata.Flushed.ForSystemID(r.server.Control.SystemID)
+	recorded := metadata.Flushed.ForSystemID(r.Server.Control.SystemID)
 	var unconfirmed []string
 	for _, s := range standbys {
 		if !s.justReported && !onGrants {
@@ -384,7 +373,7 @@ func (r *RollbackDetector) compareWithStandbys(end wal.Position, flushEnd wal.LS
 	// A standby that did not report may have WAL that a rollback has removed here. A clean shutdown rules that out: a
 	// snapshot of a running server never shows one, and an older one ends before the position that the next start
 	// published.
-	if len(unconfirmed) > 0 && r.server.Control.State != postgres.ControlShutDown {
+	if len(unconfirmed) > 0 && r.Server.Control.State != postgres.ControlShutDown {
 		r.walEndUnconfirmed = true
 		return fmt.Errorf("%w: the WAL position of %s is unknown", ErrStartDeclined,
 			strings.Join(slices.Compact(unconfirmed), ", "))
@@ -404,25 +393,25 @@ type standbyPosition struct {
 // position of a stopped server.
 func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyPosition {
 	metadata, _ := r.lease.Metadata()
-	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.server.Control.SystemID).Members))
-	for _, m := range r.store.Members {
+	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.Server.Control.SystemID).Members))
+	for _, m := range r.Store.Members {
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		m, _ := r.store.Member(name)
+		m, _ := r.Store.Member(name)
 		return name == r.Self.Name || m.Role == cluster.RoleUninitialized
 	})
 
-	systemID := r.server.Control.SystemID
+	systemID := r.Server.Control.SystemID
 	infos := make([]postgres.TimelineInfo, len(names))
 	var members []cluster.Member
 	pending := 0
 	for i, name := range names {
-		if m, ok := r.store.Member(name); ok && m.APIURL != "" {
+		if m, ok := r.Store.Member(name); ok && m.APIURL != "" {
 			members = append(members, m)
 		}
-		source, err := r.config.SourceFor(name)
+		source, err := r.Config.SourceFor(name)
 		if err != nil {
 			continue
 		}
@@ -430,7 +419,7 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 		r.Host.Go(func() {
 			call, cancel := r.Host.WithTimeout(ctx, component.PeerTimeout)
 			defer cancel()
-			if info, err := r.postgres.Identify(call, source); err == nil && info.SystemID == systemID {
+			if info, err := r.Postgres.Identify(call, source); err == nil && info.SystemID == systemID {
 				infos[i] = info
 			}
 			pending--

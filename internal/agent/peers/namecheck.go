@@ -21,7 +21,7 @@ var ErrNameTaken = errors.New("a member with this name is already running")
 // CheckNameWaitingForDCS returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits
 // until the DCS responds or ctx is done, and calls waiting after each failed read.
 func (p *Poller) CheckNameWaitingForDCS(ctx context.Context, waiting func(error)) error {
-	c, err := p.store.ReadCluster(ctx)
+	c, err := p.Store.ReadCluster(ctx)
 	for err != nil {
 		if ctx.Err() == nil {
 			waiting(err)
@@ -29,7 +29,7 @@ func (p *Poller) CheckNameWaitingForDCS(ctx context.Context, waiting func(error)
 		if errors.Is(err, dcs.ErrClosed) || !sched.Sleep(ctx, p.Host, time.Second) {
 			return fmt.Errorf("ha: the DCS is unreachable: %w", err)
 		}
-		c, err = p.store.ReadCluster(ctx)
+		c, err = p.Store.ReadCluster(ctx)
 	}
 	p.nameChecked = true
 	return p.checkNameConflict(ctx, c)
@@ -47,7 +47,7 @@ func (p *Poller) CheckName(ctx context.Context) error {
 	}
 	call, cancel := p.Host.WithTimeout(ctx, nameCheckTimeout)
 	defer cancel()
-	c, err := p.store.ReadCluster(call)
+	c, err := p.Store.ReadCluster(call)
 	if err != nil {
 		return nil
 	}

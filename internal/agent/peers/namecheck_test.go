@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -23,7 +24,8 @@ func TestNameIsNotTakenAfterTurningOnTLS(t *testing.T) {
 	defer server.Close()
 	host := sched.New(dcs.ProcessClock())
 	self := component.Identity{Name: "a", APIURL: server.URL, Instance: "this"}
-	p := &Poller{Env: component.Env{Self: self, Host: host}, Client: rest.NewClient(rest.ClientOptions{Transport: server.Client().Transport})}
+	p := &Poller{Env: pgserver.Env{Env: component.Env{Self: self, Host: host}},
+		Client: rest.NewClient(rest.ClientOptions{Transport: server.Client().Transport})}
 	c := cluster.Cluster{Members: []cluster.Member{{Name: "a", APIURL: strings.Replace(server.URL, "https", "http", 1)}}}
 	var err error
 	host.Do(func() { err = p.checkNameConflict(t.Context(), c) })

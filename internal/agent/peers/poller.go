@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -24,12 +22,8 @@ import (
 
 // Poller polls the other members and holds their latest responses.
 type Poller struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	lease    *leaseholder.Holder
+	pgserver.Env
+	lease *leaseholder.Holder
 
 	Client
 	lastProbe     timelineProbeResult
@@ -46,14 +40,9 @@ type Poller struct {
 }
 
 // NewPoller returns a Poller that has no responses yet.
-func NewPoller(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, client Client) *Poller {
+func NewPoller(env pgserver.Env, lease *leaseholder.Holder, client Client) *Poller {
 	return &Poller{
 		Env:       env,
-		store:     store,
-		config:    config,
-		postgres:  pg,
-		server:    server,
 		lease:     lease,
 		Client:    client,
 		responses: map[string]response{},
@@ -98,7 +87,7 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 	p.lastPollAt = p.Host.Now()
 	p.hasPolled = true
 	var members, unreachable []cluster.Member
-	leader, _ := p.store.Member(suspect)
+	leader, _ := p.Store.Member(suspect)
 	for _, m := range p.knownMembers() {
 		switch {
 		case m.Name == p.Self.Name:
@@ -119,8 +108,8 @@ func (p *Poller) PollInBackground(ctx context.Context, suspect string, disconnec
 // knownMembers returns the members sorted by name. A leader whose agent has restarted during a DCS outage knows them from
 // its guard.
 func (p *Poller) knownMembers() []cluster.Member {
-	if p.store.HasRead {
-		return p.store.KnownMembers(p.config.FailsafeMode)
+	if p.Store.HasRead {
+		return p.Store.KnownMembers(p.Config.FailsafeMode)
 	}
 	var remembered cluster.Cluster
 	remembered.Failsafe.Members = p.lease.MemberAPIURLs()
@@ -142,7 +131,7 @@ func (p *Poller) pollLeaderSite(ctx context.Context, leader cluster.Member) {
 
 // isNonVoterInSite reports whether m is in the site and is not listed in the sync key.
 func (p *Poller) isNonVoterInSite(m cluster.Member, site string) bool {
-	return cluster.SameSite(m.Site, site) && !p.store.Sync.IsVoter(m.Name)
+	return cluster.SameSite(m.Site, site) && !p.Store.Sync.IsVoter(m.Name)
 }
 
 // pollUnreachable polls members that are likely to time out, except those that it is already polling. Each has its own
@@ -210,7 +199,7 @@ func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
 func (p *Poller) CurrentLeaseStamp() lease.Stamp {
 	record, _, _, _ := p.lease.Record()
 	stamp := record.Stamp()
-	if p.store.ReadErr == nil {
+	if p.Store.ReadErr == nil {
 		return stamp
 	}
 	for _, a := range p.responses {
@@ -274,7 +263,7 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 			continue
 		}
 		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == "",
-			Connected: p.server.IsStreamingTo(m.Name)}
+			Connected: p.Server.IsStreamingTo(m.Name)}
 		if m.APIURL == "" {
 			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {

@@ -38,16 +38,16 @@ type probeID struct {
 // end is the known end of the local WAL before the probe is sent.
 func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Position) {
 	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.Host.Now()-p.lastProbe.sentAt < minPollInterval
-	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.store.LeaseChangedAt {
+	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.Store.LeaseChangedAt {
 		return
 	}
-	from, err := p.config.SourceFor(member)
+	from, err := p.Config.SourceFor(member)
 	switch {
-	case member == cluster.RemotePrimary && p.config.Remote.Host != "":
-		from.Host = p.config.Remote.Host // Probe all hosts of the remote cluster, not only the one that is followed.
-	case member == cluster.RemotePrimary && p.server.UpstreamMember() == policy.UnknownUpstream:
+	case member == cluster.RemotePrimary && p.Config.Remote.Host != "":
+		from.Host = p.Config.Remote.Host // Probe all hosts of the remote cluster, not only the one that is followed.
+	case member == cluster.RemotePrimary && p.Server.UpstreamMember() == policy.UnknownUpstream:
 		// standby_cluster was just removed from the configuration, so probe the host that the server still follows.
-		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
+		from = postgres.Source{Name: member, Host: p.Server.FollowsHost, Port: p.Server.FollowsPort}
 	case err != nil:
 		return
 	}
@@ -63,7 +63,7 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	p.Host.Go(func() {
 		call, cancel := p.Host.WithTimeout(ctx, limit)
 		defer cancel()
-		got, err := p.postgres.Identify(call, from)
+		got, err := p.Postgres.Identify(call, from)
 		p.Inbox.Post(func() {
 			if p.activeProbe != asked { // The leader has changed.
 				return
@@ -107,7 +107,7 @@ func (p *Poller) recordRemoteClusterStatus(got postgres.TimelineInfo, err error)
 		if !got.Replica {
 			got.Host = ""
 		}
-		p.config.SetRemoteFallbackHost(got.Host)
+		p.Config.SetRemoteFallbackHost(got.Host)
 	case p.RemoteCluster.UnreachableSince.IsZero():
 		p.RemoteCluster.UnreachableSince = p.Host.Date().Truncate(time.Second)
 	}

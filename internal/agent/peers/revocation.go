@@ -6,12 +6,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
@@ -24,11 +21,7 @@ import (
 // unreachable leader, it cannot acknowledge commits, and is replaced before its lease expires (rule R15). LeaseRevoker
 // monitors the leader's machine and records which leader this standby has disconnected from.
 type LeaseRevoker struct {
-	component.Env
-	store             *dcsstate.Store
-	config            *settings.Config
-	postgres          *pgserver.Controller
-	server            *pgserver.Server
+	pgserver.Env
 	lease             *leaseholder.Holder
 	peers             *Poller
 	reportUnreachable func(bool) (changed bool) // publishes whether the leader's host is unreachable
@@ -51,14 +44,9 @@ type LeaseRevoker struct {
 }
 
 // NewLeaseRevoker returns a LeaseRevoker. It sends no heartbeats until MonitorLeader runs.
-func NewLeaseRevoker(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *LeaseRevoker {
+func NewLeaseRevoker(env pgserver.Env, lease *leaseholder.Holder, peers *Poller, reportUnreachable func(bool) (changed bool)) *LeaseRevoker {
 	return &LeaseRevoker{
 		Env:               env,
-		store:             store,
-		config:            config,
-		postgres:          pg,
-		server:            server,
 		lease:             lease,
 		peers:             peers,
 		reportUnreachable: reportUnreachable,
@@ -90,7 +78,7 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 		if r.awaitMissedHeartbeat(ctx); ctx.Err() != nil {
 			return
 		}
-		leader, ok := r.store.Member(r.store.Leader.Name)
+		leader, ok := r.Store.Member(r.Store.Leader.Name)
 		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.monitoredLeader = ""
 			r.closeHeartbeatStream()
@@ -124,9 +112,9 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 		if !r.leaderAgentIsDown() {
 			pause = r.timing.checkInterval()
 		}
-		if from, err := r.config.SourceFor(leader.Name); err == nil && now-r.postgresHeartbeat.lastSentAt >= r.postgresHeartbeatInterval() {
+		if from, err := r.Config.SourceFor(leader.Name); err == nil && now-r.postgresHeartbeat.lastSentAt >= r.postgresHeartbeatInterval() {
 			r.sendHeartbeat(ctx, leader.Name, &r.postgresHeartbeat, func(ctx context.Context) error {
-				_, err := r.postgres.Identify(ctx, from)
+				_, err := r.Postgres.Identify(ctx, from)
 				return err
 			})
 		}
@@ -138,13 +126,13 @@ func (r *LeaseRevoker) MonitorLeader(ctx context.Context) {
 
 // monitoringIsOutdated reports whether the leader or the tolerance has changed since startMonitoring.
 func (r *LeaseRevoker) monitoringIsOutdated() bool {
-	return r.monitoredLeader != r.store.Leader.Name || r.timing.tolerance != r.config.LeaderSilenceTolerance
+	return r.monitoredLeader != r.Store.Leader.Name || r.timing.tolerance != r.Config.LeaderSilenceTolerance
 }
 
 // startMonitoring discards what is known about the leader's heartbeats.
 func (r *LeaseRevoker) startMonitoring(leader string) {
 	r.monitoredLeader = leader
-	r.timing = heartbeatTiming{r.config.LeaderSilenceTolerance}
+	r.timing = heartbeatTiming{r.Config.LeaderSilenceTolerance}
 	r.hasResponded, r.leaderLostEpoch = false, false
 	r.slowestResponse = min(assumedResponseTime, r.timing.tolerance/2)
 	r.agentHeartbeat = heartbeatState{lastAnsweredSentAt: r.Host.Now()}
@@ -160,7 +148,7 @@ func (r *LeaseRevoker) startMonitoring(leader string) {
 // per interruption, and at most once per loop_wait.
 func (r *LeaseRevoker) wakeOnOverdueHeartbeat() {
 	if r.agentHeartbeat.lastAnsweredSentAt >= r.nextEarlyCycleAt {
-		r.nextEarlyCycleAt = r.Host.Now() + r.config.LoopWait
+		r.nextEarlyCycleAt = r.Host.Now() + r.Config.LoopWait
 		r.Inbox.WakeLoop()
 	}
 }
@@ -225,7 +213,7 @@ func (r *LeaseRevoker) LeaderUnreachable() bool { return r.monitoring && r.leade
 // leaderUnreachableFor returns how long the leader's machine has been unreachable, or 0 if that is too short to count
 // as a failure.
 func (r *LeaseRevoker) leaderUnreachableFor() time.Duration {
-	isMonitored := r.monitoredLeader != "" && r.monitoredLeader == r.store.Leader.Name
+	isMonitored := r.monitoredLeader != "" && r.monitoredLeader == r.Store.Leader.Name
 	if !isMonitored || r.stream.onTime || !r.hasNoticedSilence() {
 		return 0
 	}
@@ -256,7 +244,7 @@ func (r *LeaseRevoker) ApplyRevocationToView(v *policy.View, c policy.Config) {
 	// The lease of a paused cluster never expires, and its holder may never renew it. A standby that disconnected from
 	// that holder could stay disconnected forever.
 	r.monitoring = ok && !record.Paused && policy.MustMonitorLeaderHost(*v, c) && r.commitsWaitForStandbys()
-	isObserved := r.server.Responding && r.server.ObservedSince(r.disconnectedAt)
+	isObserved := r.Server.Responding && r.Server.ObservedSince(r.disconnectedAt)
 	// An unchanged lease record does not prove that this standby is still disconnected, because a Patroni leader never
 	// changes the record.
 	streamsAgain := isObserved && v.Server.Streaming
@@ -281,7 +269,7 @@ func (r *LeaseRevoker) ApplyRevocationToView(v *policy.View, c policy.Config) {
 // commitsWaitForStandbys reports whether synchronous_commit makes commits wait for standbys. If not, the leader
 // acknowledges commits until its deadline even without any standby.
 func (r *LeaseRevoker) commitsWaitForStandbys() bool {
-	return cluster.WaitsForStandbys(r.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"])
+	return cluster.WaitsForStandbys(r.Config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
 // MarkDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.

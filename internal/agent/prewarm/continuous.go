@@ -33,15 +33,15 @@ const (
 //
 // It does nothing on other members. The HA loop calls it in every cycle in which no task runs.
 func (s *Sender) Reconcile(ctx context.Context, isLeader bool) {
-	if !s.server.Responding {
+	if !s.Server.Responding {
 		return
 	}
-	if !isLeader || s.server.Role != postgres.RolePrimary {
+	if !isLeader || s.Server.Role != postgres.RolePrimary {
 		s.primaryStart = time.Time{}
 		return
 	}
-	if !s.primaryStart.Equal(s.server.PostmasterStart) {
-		s.primaryStart = s.server.PostmasterStart
+	if !s.primaryStart.Equal(s.Server.PostmasterStart) {
+		s.primaryStart = s.Server.PostmasterStart
 		s.cleanedUp = false
 		s.nextRoundAt = s.Host.Now() + startDelay
 	}
@@ -63,7 +63,7 @@ func (s *Sender) Cancel() {
 }
 
 func (s *Sender) prewarmsContinuously() bool {
-	return s.canPrewarm() && s.config.Prewarm == dynconfig.PrewarmContinuous && !s.config.Pause
+	return s.canPrewarm() && s.Config.Prewarm == dynconfig.PrewarmContinuous && !s.Config.Pause
 }
 
 func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, holds func() bool, work func(context.Context)) {
@@ -77,7 +77,7 @@ func (s *Sender) startInBackground(ctx context.Context, timeout time.Duration, h
 }
 
 func (s *Sender) dropLeftoverFunctions(ctx context.Context) {
-	err := s.postgres.CleanUpPrewarm(ctx)
+	err := s.Postgres.CleanUpPrewarm(ctx)
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		s.cleanedUp = false
@@ -89,9 +89,9 @@ func (s *Sender) dropLeftoverFunctions(ctx context.Context) {
 // promotableStandbys returns the streaming standbys that a failover can promote. Which of them has the most WAL at that
 // moment cannot be predicted, and the primary's cost does not depend on their number.
 func (s *Sender) promotableStandbys() (members []cluster.Member) {
-	for _, m := range s.store.Members {
-		mayLackCommits := s.config.SynchronousMode != "" && !s.store.Sync.IsVoter(m.Name)
-		if s.server.IsStreamingTo(m.Name) && !m.Tags.NoFailover() && !mayLackCommits {
+	for _, m := range s.Store.Members {
+		mayLackCommits := s.Config.SynchronousMode != "" && !s.Store.Sync.IsVoter(m.Name)
+		if s.Server.IsStreamingTo(m.Name) && !m.Tags.NoFailover() && !mayLackCommits {
 			members = append(members, m)
 		}
 	}
@@ -101,7 +101,7 @@ func (s *Sender) promotableStandbys() (members []cluster.Member) {
 // runRound lists the hot pages once and has all promotable standbys load them concurrently.
 func (s *Sender) runRound(ctx context.Context) {
 	began := s.Host.Now()
-	pages, listErr := s.postgres.HotPages(ctx)
+	pages, listErr := s.Postgres.HotPages(ctx)
 	interval := max(minRoundInterval, listingCostFactor*(s.Host.Now()-began))
 	if listErr != nil {
 		interval = minRoundInterval

@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -28,11 +25,7 @@ const (
 
 // Loader loads the leader's hot pages on a standby.
 type Loader struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
+	pgserver.Env
 
 	cancel context.CancelFunc    // cancels the latest request; nil before the first one
 	last   *residencyMeasurement // nil if there is none
@@ -48,22 +41,15 @@ type residencyMeasurement struct {
 }
 
 // NewLoader returns a Loader that has not loaded any pages yet.
-func NewLoader(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server) *Loader {
-	return &Loader{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-	}
+func NewLoader(env pgserver.Env) *Loader {
+	return &Loader{Env: env}
 }
 
 // Load serves a request of the leader, in place of any earlier one. It stops when this member is no longer a standby
 // of that leader.
 func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmth, error) {
 	switch {
-	case l.config.Prewarm == dynconfig.PrewarmOff:
+	case l.Config.Prewarm == dynconfig.PrewarmOff:
 		return postgres.Warmth{}, errors.New("prewarm is off")
 	case q.Scope != l.Self.Scope || !l.isStandbyOf(q.Leader):
 		return postgres.Warmth{}, fmt.Errorf("%s is not a running standby of the sender", l.Self.Name)
@@ -75,8 +61,8 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 	})
 	defer cancel()
 	l.cancel = cancel
-	postmasterStart := l.server.PostmasterStart
-	warmth, err := l.postgres.LoadPages(ctx, q.Pages, feature.LoadOptions{
+	postmasterStart := l.Server.PostmasterStart
+	warmth, err := l.Postgres.LoadPages(ctx, q.Pages, feature.LoadOptions{
 		Duration:  time.Duration(loadTimeFraction * seconds * float64(time.Second)),
 		Throttled: q.Throttled,
 	})
@@ -93,7 +79,7 @@ func (l *Loader) Load(ctx context.Context, q api.PrewarmRequest) (postgres.Warmt
 }
 
 func (l *Loader) isStandbyOf(leader string) bool {
-	return leader != "" && l.store.Leader.Name == leader && l.server.Role == postgres.RoleReplica
+	return leader != "" && l.Store.Leader.Name == leader && l.Server.Role == postgres.RoleReplica
 }
 
 // Cancel cancels the request in progress, if any. It does not wait.
@@ -110,7 +96,7 @@ func (l *Loader) LatestResidency() *api.Warmth {
 	if m == nil || l.Host.Now()-m.at > residencyMaxAge {
 		return nil
 	}
-	if !l.isStandbyOf(m.leader) || !l.server.PostmasterStart.Equal(m.postmasterStart) {
+	if !l.isStandbyOf(m.leader) || !l.Server.PostmasterStart.Equal(m.postmasterStart) {
 		return nil
 	}
 	return &m.Warmth

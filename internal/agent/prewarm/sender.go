@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -21,12 +19,8 @@ import (
 
 // Sender sends the primary's hot pages to standbys.
 type Sender struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	client   peers.Client
+	pgserver.Env
+	client peers.Client
 
 	warmingCandidates int // calls of WarmCandidate in progress, which replace the background work
 
@@ -40,14 +34,9 @@ type Sender struct {
 }
 
 // NewSender returns an idle Sender.
-func NewSender(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, client peers.Client) *Sender {
+func NewSender(env pgserver.Env, client peers.Client) *Sender {
 	return &Sender{
 		Env:        env,
-		store:      store,
-		config:     config,
-		postgres:   pg,
-		server:     server,
 		client:     client,
 		lastErrors: map[string]string{},
 	}
@@ -56,7 +45,7 @@ func NewSender(env component.Env, store *dcsstate.Store, config *settings.Config
 // WarmCandidate has the candidate of a switchover load the hot pages, and logs the result. It returns after
 // timeout at the latest, and as soon as wanted returns false, the primary fails or the candidate disconnects.
 func (s *Sender) WarmCandidate(ctx context.Context, candidate cluster.Member, timeout time.Duration, wanted func() bool) {
-	proceed := func() bool { return s.canPrewarm() && s.server.IsStreamingTo(candidate.Name) && wanted() }
+	proceed := func() bool { return s.canPrewarm() && s.Server.IsStreamingTo(candidate.Name) && wanted() }
 	if timeout <= 0 || !proceed() {
 		return
 	}
@@ -93,7 +82,7 @@ func explainContextError(ctx context.Context, err error) error {
 
 // canPrewarm reports whether prewarming is on and the local server is a primary that responds.
 func (s *Sender) canPrewarm() bool {
-	return s.config.Prewarm != dynconfig.PrewarmOff && s.server.Responding && s.server.Role == postgres.RolePrimary
+	return s.Config.Prewarm != dynconfig.PrewarmOff && s.Server.Responding && s.Server.Role == postgres.RolePrimary
 }
 
 // prewarmMember lists the hot pages and has one member load them at full speed. The result is zero if there are none.
@@ -101,7 +90,7 @@ func (s *Sender) prewarmMember(ctx context.Context, m cluster.Member, deadline t
 	if m.Pgregent == "" {
 		return postgres.Warmth{}, errPatroni
 	}
-	pages, err := s.postgres.HotPages(ctx)
+	pages, err := s.Postgres.HotPages(ctx)
 	if err != nil || len(pages) == 0 {
 		return postgres.Warmth{}, err
 	}

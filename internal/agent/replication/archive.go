@@ -7,11 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -21,12 +18,8 @@ import (
 // BacklogArchiver archives the WAL that previous leaders had not archived when they failed, and publishes the archive
 // position (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
 type BacklogArchiver struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	lease    *leaseholder.Holder
+	pgserver.Env
+	lease *leaseholder.Holder
 
 	timeline        wal.Timeline  // the timeline that the other fields refer to; 0 if not the leader
 	backlogStartLSN wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
@@ -43,15 +36,10 @@ type BacklogArchiver struct {
 }
 
 // NewBacklogArchiver returns a BacklogArchiver without a backlog.
-func NewBacklogArchiver(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder) *BacklogArchiver {
+func NewBacklogArchiver(env pgserver.Env, lease *leaseholder.Holder) *BacklogArchiver {
 	return &BacklogArchiver{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		lease:    lease,
+		Env:   env,
+		lease: lease,
 	}
 }
 
@@ -70,7 +58,7 @@ const archiveStallTimeout = time.Minute
 // status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
 // so that the next leader resumes from there if this one fails.
 func (a *BacklogArchiver) status() cluster.ArchiveStatus {
-	seen, last := a.server.Status, a.store.Status.Archive
+	seen, last := a.Server.Status, a.Store.Status.Archive
 	if seen.Archived == 0 {
 		return cluster.ArchiveStatus{}
 	}
@@ -86,7 +74,7 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 		a.missingWALFiles = nil
 		a.leaderPosition = 0
 		a.backoff = archiveMinBackoff
-		a.nextAttemptAt = a.Host.Now() + a.config.LoopWait // leave the first moments to clients
+		a.nextAttemptAt = a.Host.Now() + a.Config.LoopWait // leave the first moments to clients
 		// The archive needs the history files of skipped timelines even if the last leader has published no position.
 		hasSkipped := seen.History.BranchPoint(seen.Timeline).Timeline+1 < seen.Timeline
 		hasNoBacklog := len(seen.History.Switches) == 0 || last.Until == 0 && !hasSkipped
@@ -108,7 +96,7 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 // them.
 func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	_, isLeader := a.lease.LatestEpoch()
-	seen, now := a.server.Status, a.Host.Now()
+	seen, now := a.Server.Status, a.Host.Now()
 	a.reportStall(isLeader)
 	if !isLeader {
 		if a.timeline = 0; a.cancel != nil {
@@ -127,7 +115,7 @@ func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 	a.cancel = cancel
 	a.Host.Go(func() {
 		defer cancel()
-		missing, err := a.postgres.ArchiveInheritedWAL(call, from, seen.History)
+		missing, err := a.Postgres.ArchiveInheritedWAL(call, from, seen.History)
 		a.Inbox.Post(func() { a.handleResult(of, missing, err) })
 	})
 }
@@ -135,7 +123,7 @@ func (a *BacklogArchiver) Reconcile(ctx context.Context) {
 // reportStall reports a problem while PostgreSQL's archiver on the leader makes no progress. It needs only the archive
 // position, which every observation includes, so it cannot tell a failing command from one that hangs.
 func (a *BacklogArchiver) reportStall(isLeader bool) {
-	seen, now := a.server.Status, a.Host.Now()
+	seen, now := a.Server.Status, a.Host.Now()
 	if isLeader && !seen.Responding {
 		return
 	}
@@ -194,14 +182,14 @@ func (a *BacklogArchiver) setLeaderArchivedLSN(until wal.LSN) { a.leaderPosition
 // not archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A
 // slot retains the whole segment that it points into, so slots are not held back while archiving works.
 func (a *BacklogArchiver) slotAdvanceLimit() wal.LSN {
-	until := max(a.store.Status.Archive.Until, a.leaderPosition)
-	end := max(a.store.Status.Optime, a.server.Position().LSN) // The DCS may be unreachable for a long time.
-	for _, disk := range a.server.Disks {
+	until := max(a.Store.Status.Archive.Until, a.leaderPosition)
+	end := max(a.Store.Status.Optime, a.Server.Position().LSN) // The DCS may be unreachable for a long time.
+	for _, disk := range a.Server.Disks {
 		if until < end && uint64(end-until) > disk.Free/2 {
 			return 0
 		}
 	}
-	if size := a.server.Control.WALSegmentSize; until != 0 && size != 0 {
+	if size := a.Server.Control.WALSegmentSize; until != 0 && size != 0 {
 		until += wal.LSN(size) - 1
 	}
 	return until
@@ -211,7 +199,7 @@ func (a *BacklogArchiver) slotAdvanceLimit() wal.LSN {
 // the cluster archives. A new primary keeps it until it has archived the backlog. The members' slots cannot retain the
 // backlog, because the standbys advance them as soon as they stream from the new primary.
 func (a *BacklogArchiver) desiredSlot() (slot postgres.DesiredSlot, wanted bool) {
-	seen, limit := a.server.Status, a.slotAdvanceLimit()
+	seen, limit := a.Server.Status, a.slotAdvanceLimit()
 	if limit == 0 {
 		return slot, false
 	}

@@ -46,11 +46,11 @@ func (p *consumerProgress) observe(slots []postgres.Slot, end wal.LSN, now time.
 // UpdateConsumerBacklogAges returns, for each logical slot of a primary that has unconfirmed WAL, how long its consumer
 // has confirmed nothing. Call it in every HA cycle.
 func (s *Slots) UpdateConsumerBacklogAges() map[string]time.Duration {
-	if !s.server.Responding || s.server.Role != postgres.RolePrimary {
+	if !s.Server.Responding || s.Server.Role != postgres.RolePrimary {
 		s.consumers = nil
 		return nil
 	}
-	return s.consumers.observe(s.server.Slots, s.server.Position().LSN, s.Host.Now()-s.server.StatusAge())
+	return s.consumers.observe(s.Server.Slots, s.Server.Position().LSN, s.Host.Now()-s.Server.StatusAge())
 }
 
 // slotsAhead records, by name, the first observation in which a slot had confirmed a position beyond the end of WAL.
@@ -81,12 +81,12 @@ func (a *slotsAhead) observe(slots []postgres.Slot, end wal.LSN, now time.Durati
 // consumer confirms, including one from WAL that a restore or a failover has discarded.
 func (s *Slots) reportSlotsAheadOfWAL() {
 	var slots []postgres.Slot
-	end := s.server.Position().LSN
-	if s.server.Responding && s.server.Role == postgres.RolePrimary && end != 0 {
-		slots = s.server.Slots
+	end := s.Server.Position().LSN
+	if s.Server.Responding && s.Server.Role == postgres.RolePrimary && end != 0 {
+		slots = s.Server.Slots
 	}
 	var found []problem.Problem
-	for _, name := range s.ahead.observe(slots, end, s.Host.Now()-s.server.StatusAge()) {
+	for _, name := range s.ahead.observe(slots, end, s.Host.Now()-s.Server.StatusAge()) {
 		found = append(found, problem.Problem{
 			Code:    problemcode.SlotAheadOfWAL,
 			Subject: name,

@@ -27,14 +27,14 @@ type replicaStandbyNames struct {
 // reconcileStandbyNamesOnReplica makes synchronous_standby_names on a standby empty exactly if synchronous_mode is off,
 // so that its checkpointer has nothing to do at a promotion. The value has no effect until the promotion replaces it.
 func (c *Sync) reconcileStandbyNamesOnReplica(ctx context.Context) {
-	s := c.server.Status
+	s := c.Server.Status
 	if !s.Responding || s.Role != postgres.RoleReplica {
 		return
 	}
 	want := replicaStandbyNames{postmasterStart: s.PostmasterStart.UnixMicro()}
-	if c.config.SynchronousMode != "" {
+	if c.Config.SynchronousMode != "" {
 		want.value = syncrep.StrictPlaceholder
-	} else if c.store.Sync.Leader != "" {
+	} else if c.Store.Sync.Leader != "" {
 		return // The leader has not turned the mode off yet.
 	}
 	// The value is set only once for each run of the server. If it still differs afterwards, it comes from the
@@ -42,8 +42,8 @@ func (c *Sync) reconcileStandbyNamesOnReplica(ctx context.Context) {
 	if (s.SyncNames == "") == (want.value == "") || c.replicaStandbyNames == want {
 		return
 	}
-	c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
-		_, err := c.postgres.SetSyncStandbys(ctx, want.value)
+	c.Postgres.TryRunInBackground(ctx, "synchronous_standby_names", pgserver.ApplyTimeout, func(ctx context.Context) error {
+		_, err := c.Postgres.SetSyncStandbys(ctx, want.value)
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.replicaStandbyNames = want
 			c.Inbox.WakeLoop() // The slots and settings had to wait for this call.
@@ -59,8 +59,8 @@ func (c *Sync) OnLeaseAcquired(switchoverFrom string) { c.switchoverFrom = switc
 // strict.
 func (c *Sync) shouldAwaitFirstStandby() bool {
 	absentFor := c.Host.Now() - c.standbyLastSeenAt
-	expected := !c.hadStandby && slices.ContainsFunc(c.store.Members, c.isExpectedToStream)
-	return absentFor < c.config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout
+	expected := !c.hadStandby && slices.ContainsFunc(c.Store.Members, c.isExpectedToStream)
+	return absentFor < c.Config.LoopWait || expected && absentFor < syncrep.FirstStandbyTimeout
 }
 
 // isExpectedToStream reports whether a member can be expected to stream from this primary without a crash recovery, a
@@ -70,11 +70,11 @@ func (c *Sync) isExpectedToStream(m cluster.Member) bool {
 	if !c.mayBecomeSynchronous(m) {
 		return false
 	}
-	if u := c.store.Upgrade; u.State == cluster.UpgradeCommitted {
+	if u := c.Store.Upgrade; u.State == cluster.UpgradeCommitted {
 		// After an upgrade, every standby except the one kept on the old version is being relinked and connects soon.
 		return m.Name != u.Keep
 	}
-	if r := c.store.Restore; r.State == cluster.RestoreCommitted {
+	if r := c.Store.Restore; r.State == cluster.RestoreCommitted {
 		return r.Includes(m.Name) // It is installing its copy. Any other member has to be rewound.
 	}
 	if c.acks.Count == 0 {
@@ -110,7 +110,7 @@ func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
 // again. The checkpoint after the promotion must wait meanwhile. It would keep commits blocked in the first case, and
 // asynchronous in the second.
 func (c *Sync) ShouldPostponeCheckpoint() bool {
-	mayBeEmpty := c.config.SynchronousMode != "" && !c.config.SynchronousModeStrict
+	mayBeEmpty := c.Config.SynchronousMode != "" && !c.Config.SynchronousModeStrict
 	established := c.hadStandby && c.acks.Count > 0
 	if !mayBeEmpty || established {
 		return false
@@ -119,7 +119,7 @@ func (c *Sync) ShouldPostponeCheckpoint() bool {
 		up := m.State == cluster.StateStarting || isReplaying(m)
 		return up && c.mayBecomeSynchronous(m)
 	}
-	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.store.Members, comingUp)
+	changeIsDue := c.acks.Count > 0 || slices.ContainsFunc(c.Store.Members, comingUp)
 	// A member that has diverged cannot be rewound before the checkpoint, so the delay is limited.
-	return changeIsDue && c.Host.Now()-c.primarySince < syncrep.FirstStandbyTimeout+c.config.LoopWait
+	return changeIsDue && c.Host.Now()-c.primarySince < syncrep.FirstStandbyTimeout+c.Config.LoopWait
 }

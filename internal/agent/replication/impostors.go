@@ -88,9 +88,9 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.
 
 // senderVerificationTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
 func (c *Sync) senderVerificationTimeout(report memberReport) time.Duration {
-	timeout := max(3*c.config.LoopWait, 6*time.Second)
+	timeout := max(3*c.Config.LoopWait, 6*time.Second)
 	if report.isUnconfirmed { // Its agent may be restarting, or its postmaster may hang. The key is then replaced, or expires.
-		timeout += c.config.TTL
+		timeout += c.Config.TTL
 	}
 	return timeout
 }
@@ -99,7 +99,7 @@ func (c *Sync) senderVerificationTimeout(report memberReport) time.Duration {
 // if WAL should be written.
 func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 	byName := map[string][]postgres.Walsender{}
-	for _, w := range c.server.Walsenders {
+	for _, w := range c.Server.Walsenders {
 		if name, ok := c.acknowledgingMember(w.ApplicationName); ok && w.Flushed != 0 {
 			byName[name] = append(byName[name], w)
 		}
@@ -111,7 +111,7 @@ func (c *Sync) verifySenderIdentities(ctx context.Context) (needWAL bool) {
 			c.senderChecks[name] = &senderIdentityCheck{}
 		}
 		check, report := c.senderChecks[name], c.reportOf(name)
-		if check.observe(byName[name], c.server.Current, report, c.Host.Now(), c.senderVerificationTimeout(report)) {
+		if check.observe(byName[name], c.Server.Current, report, c.Host.Now(), c.senderVerificationTimeout(report)) {
 			needWAL = true
 		}
 		if !check.verified && check.passedAt != 0 { // The DCS may be applying the member's writes late.
@@ -141,8 +141,8 @@ func (c *Sync) acknowledgingMember(application string) (name string, ok bool) {
 
 // reportOf returns what a member reports in its key and in its last response. A stream through another member does not count.
 func (c *Sync) reportOf(name string) (r memberReport) {
-	m, _ := c.store.Member(name)
-	if cascading := c.store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.Self.Name; cascading {
+	m, _ := c.Store.Member(name)
+	if cascading := c.Store.CascadingUpstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.Self.Name; cascading {
 		return r
 	}
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4

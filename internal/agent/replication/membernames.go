@@ -48,8 +48,8 @@ func whyNameNotSynchronous(members []cluster.Member, m cluster.Member) string {
 // "".
 func (c *Sync) describeUnusableNames() string {
 	var all []string
-	for _, m := range c.store.Members {
-		if why := whyNameNotSynchronous(c.store.Members, m); why != "" && !m.Tags.NoSync() {
+	for _, m := range c.Store.Members {
+		if why := whyNameNotSynchronous(c.Store.Members, m); why != "" && !m.Tags.NoSync() {
 			all = append(all, fmt.Sprintf("member %q cannot be a synchronous standby: %s", m.Name, why))
 		}
 	}

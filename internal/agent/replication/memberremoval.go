@@ -21,18 +21,18 @@ import (
 
 // memberRemovalRequest returns the pending request to remove a member, and the name of that member's slot.
 func (s *Slots) memberRemovalRequest() (request cluster.MemberRemoval, slot string, ok bool) {
-	request = s.store.MemberRemoval
+	request = s.Store.MemberRemoval
 	return request, slotname.ForMember(request.Member), request.Active()
 }
 
 // slotOwnerIsPresent reports whether a slot belongs to a member that is present.
 func (s *Slots) slotOwnerIsPresent(slot string) bool {
-	return slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
+	return slices.ContainsFunc(s.Store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
 }
 
 // slotRequestedForRemoval returns the slot whose retention an operator has ended, or "". A request waits during a pause.
 func (s *Slots) slotRequestedForRemoval() string {
-	if _, slot, ok := s.memberRemovalRequest(); ok && !s.config.Pause && !s.slotOwnerIsPresent(slot) {
+	if _, slot, ok := s.memberRemovalRequest(); ok && !s.Config.Pause && !s.slotOwnerIsPresent(slot) {
 		return slot
 	}
 	return ""
@@ -40,7 +40,7 @@ func (s *Slots) slotRequestedForRemoval() string {
 
 // removedMemberSlotToDrop is like slotRequestedForRemoval, but returns "" until the status key no longer lists the slot.
 func (s *Slots) removedMemberSlotToDrop() string {
-	if slot := s.slotRequestedForRemoval(); !slices.Contains(s.store.Status.RetainSlots, slot) {
+	if slot := s.slotRequestedForRemoval(); !slices.Contains(s.Store.Status.RetainSlots, slot) {
 		return slot
 	}
 	return ""
@@ -55,7 +55,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 	}
 	_, isLeader := s.lease.LatestEpoch()
 	returned := s.slotOwnerIsPresent(slot)
-	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.config.Settings.UseSlots)
+	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.Config.Settings.UseSlots)
 	if !isLeader || !returned && !done {
 		return
 	}

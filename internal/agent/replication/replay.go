@@ -5,10 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -32,11 +29,7 @@ const (
 
 // ReplayMonitor detects a standby whose WAL replay is paused or blocked.
 type ReplayMonitor struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
+	pgserver.Env
 
 	replayLSN      wal.LSN       // the replay position while the standby is disconnected; otherwise 0
 	replayLSNSince time.Duration // when replay reached replayLSN
@@ -50,21 +43,14 @@ type ReplayMonitor struct {
 }
 
 // NewReplayMonitor returns a ReplayMonitor that has not observed the server yet.
-func NewReplayMonitor(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server) *ReplayMonitor {
-	return &ReplayMonitor{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-	}
+func NewReplayMonitor(env pgserver.Env) *ReplayMonitor {
+	return &ReplayMonitor{Env: env}
 }
 
 // ReportPausedReplay reports a standby whose replay stays paused. It keeps streaming, so it looks healthy otherwise.
 // PostgreSQL's own pauses, for a parameter that is too low or at a recovery target, are reported elsewhere.
 func (r *ReplayMonitor) ReportPausedReplay() {
-	s := r.server
+	s := r.Server
 	now := r.Host.Now()
 	pausedByPostgres := s.InsufficientParameter != "" || s.Control.Restore.Prepared
 	paused := s.Responding && s.ReplayPaused && !pausedByPostgres
@@ -82,7 +68,7 @@ func (r *ReplayMonitor) ReportPausedReplay() {
 // IsPausedByOperator reports whether an operator has paused replay. A new leader does not wait for such a standby, so
 // the agent's own brief pause during a failover must not count.
 func (r *ReplayMonitor) IsPausedByOperator() bool {
-	return r.server.ReplayPaused && r.wasPaused && r.Host.Now()-r.pausedSince >= maxAgentReplayPause
+	return r.Server.ReplayPaused && r.wasPaused && r.Host.Now()-r.pausedSince >= maxAgentReplayPause
 }
 
 // UpdateStall returns how long replay has been observed at one position although the standby has WAL to replay. It returns 0
@@ -90,7 +76,7 @@ func (r *ReplayMonitor) IsPausedByOperator() bool {
 //
 // A stall alone is not reported as a problem, because the remaining WAL may be an incomplete record.
 func (r *ReplayMonitor) UpdateStall() time.Duration {
-	s := r.server
+	s := r.Server
 	if !s.HasReplayBacklog() || s.ApplyDelay > 0 {
 		r.backlogLSN = 0
 		return 0
@@ -109,11 +95,11 @@ func (r *ReplayMonitor) UpdateStall() time.Duration {
 // The startup process starts a WAL receiver only after it has replayed all local WAL. After a failover or a restart of
 // the primary, a standby with blocked replay therefore does not reconnect.
 func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
-	s := r.server
+	s := r.Server
 	now := r.Host.Now()
-	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.store.Leader.Name != ""
+	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && r.Store.Leader.Name != ""
 	blocked := disconnected && s.HasReplayBacklog()
-	if !blocked || slices.ContainsFunc(r.store.Members, r.canReplaceAsSyncStandby) {
+	if !blocked || slices.ContainsFunc(r.Store.Members, r.canReplaceAsSyncStandby) {
 		r.dispensableAt = now
 	}
 	if !blocked {
@@ -136,7 +122,7 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	}
 	r.Problems.Set(problemcode.ReplayBlocked, cause, remedy)
 
-	if r.config.SynchronousMode == "" || r.config.Pause {
+	if r.Config.SynchronousMode == "" || r.Config.Pause {
 		return
 	}
 	if !r.commitsMayWaitForSelf() || now < r.nextUnblockAt {
@@ -146,21 +132,21 @@ func (r *ReplayMonitor) UnblockStreaming(ctx context.Context) {
 	r.Host.Go(func() {
 		call, cancel := r.Host.WithTimeout(ctx, unblockReplayTimeout)
 		defer cancel()
-		r.postgres.UnblockReplay(call)
+		r.Postgres.UnblockReplay(call)
 	})
 }
 
 // commitsMayWaitForSelf reports whether the leader's commits may be waiting for this standby. Even if the mode is not
 // strict, a new primary waits for its first standby, whether or not that was synchronous before.
 func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
-	switch tags := r.config.Tags(); {
-	case r.store.Sync.IsVoter(r.Self.Name):
+	switch tags := r.Config.Tags(); {
+	case r.Store.Sync.IsVoter(r.Self.Name):
 		return true
 	case tags.NoSync():
 		return false
-	case r.config.SynchronousModeStrict:
+	case r.Config.SynchronousModeStrict:
 		return true
-	case tags.NoStream() || r.config.StandbyCluster:
+	case tags.NoStream() || r.Config.StandbyCluster:
 		return false
 	}
 	return r.Host.Now()-r.dispensableAt >= soleStandbyQueryGrace
@@ -168,7 +154,7 @@ func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
 
 // canReplaceAsSyncStandby reports whether another member can be the leader's synchronous standby.
 func (r *ReplayMonitor) canReplaceAsSyncStandby(m cluster.Member) bool {
-	isOtherStandby := m.Name != r.Self.Name && m.Name != r.store.Leader.Name
+	isOtherStandby := m.Name != r.Self.Name && m.Name != r.Store.Leader.Name
 	allowed := !m.Tags.NoSync() && !m.Tags.NoStream()
 	streams := m.ReplicationState == cluster.ReplicationStreaming
 	onTheWay := isReplaying(m) && len(m.Problems) == 0

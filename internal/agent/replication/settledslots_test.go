@@ -39,7 +39,7 @@ func TestSettledSlots(t *testing.T) {
 		"a slot waits to be dropped": {slot("x", "physical", 5), slot("x", "physical", 5), 5, 0, false},
 		"the slot is logical":        {slot("b", "logical", 5), slot("b", "logical", 5), 5, 0, false},
 	} {
-		s := &Slots{server: &pgserver.Server{Status: postgres.Status{Slots: c.now}},
+		s := &Slots{Env: pgserver.Env{Server: &pgserver.Server{Status: postgres.Status{Slots: c.now}}},
 			lastObserved: c.before, lastDesired: wanted(5), failures: c.failures}
 		require.Equal(t, c.settled, s.slotsAreUpToDate(wanted(c.wantedAt)), name)
 	}

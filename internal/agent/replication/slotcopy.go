@@ -49,8 +49,8 @@ func (s *Slots) slotsDueForCopy() []string {
 		return nil
 	}
 	now, stagger := s.Host.Now(), time.Duration(0)
-	for _, m := range s.store.Members {
-		if m.Name < s.Self.Name && m.Name != s.store.Leader.Name && s.otherReplicaNeedsCopy(m) {
+	for _, m := range s.Store.Members {
+		if m.Name < s.Self.Name && m.Name != s.Store.Leader.Name && s.otherReplicaNeedsCopy(m) {
 			stagger += slotCopyRestartSpacing
 		}
 	}
@@ -68,13 +68,13 @@ func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 		return true
 	}
 	o.name, o.tags = m.Name, m.Tags
-	return len(o.logicalSlotNames()) > 0 && (s.server.Version < 170000 || len(o.replicationChain()) > 1)
+	return len(o.logicalSlotNames()) > 0 && (s.Server.Version < 170000 || len(o.replicationChain()) > 1)
 }
 
 // DescribeSlotsAwaitingRestart lists the slots for which this replica needs a restart, or returns "".
 // The restart waits for that of another replica, because the leader could be left without a synchronous standby.
 func (s *Slots) DescribeSlotsAwaitingRestart() string {
-	if s.Host.Now()-s.missingSince < slotCopyMaxWait && slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool {
+	if s.Host.Now()-s.missingSince < slotCopyMaxWait && slices.ContainsFunc(s.Store.Members, func(m cluster.Member) bool {
 		return m.Name != s.Self.Name && (m.State == cluster.StateRestarting || m.State == cluster.StateStarting)
 	}) {
 		return ""
@@ -94,7 +94,7 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 		return
 	}
 	err := sched.RunWithTimeout(ctx, s.Host, slotSyncTimeout, func(ctx context.Context) error {
-		return s.postgres.CopySlots(ctx, desired, names)
+		return s.Postgres.CopySlots(ctx, desired, names)
 	})
 	if err != nil {
 		s.Log.Warn("failed to copy logical slots", "slots", names, "error", err)
@@ -120,9 +120,9 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 // switchoverNeedsSlotCatchUp reports whether a recent switchover request, which wakes all members, requires the slots
 // to catch up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
 func (s *Slots) switchoverNeedsSlotCatchUp() bool {
-	request := s.store.Failover
-	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
-		s.Host.Now()-s.store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
+	request := s.Store.Failover
+	return s.Server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
+		s.Host.Now()-s.Store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
 }
 
 // LogicalSlotTargets returns the positions that the logical slots should have on the next leader. Unless a switchover

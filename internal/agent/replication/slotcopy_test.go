@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -23,8 +24,9 @@ func (h fixedTimeHost) Now() time.Duration { return h.now }
 // A replica does not restart for slots while another one is restarting, unless that takes too long.
 func TestSlotCopyWaitsForOtherRestart(t *testing.T) {
 	awaitingRestart := func(otherState string, missingFor time.Duration) string {
-		s := &Slots{Env: component.Env{Self: component.Identity{Name: "b"}, Host: fixedTimeHost{now: time.Second + missingFor}}, store: &dcsstate.Store{}}
-		s.store.Members = []cluster.Member{{Name: "b", State: cluster.StateRunning}, {Name: "c", State: otherState}}
+		env := component.Env{Self: component.Identity{Name: "b"}, Host: fixedTimeHost{now: time.Second + missingFor}}
+		s := &Slots{Env: pgserver.Env{Env: env, Store: &dcsstate.Store{}}}
+		s.Store.Members = []cluster.Member{{Name: "b", State: cluster.StateRunning}, {Name: "c", State: otherState}}
 		s.missingSlots, s.missingSince = []string{"orders"}, time.Second
 		return s.DescribeSlotsAwaitingRestart()
 	}

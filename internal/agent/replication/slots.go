@@ -11,13 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
@@ -29,14 +26,10 @@ import (
 
 // Slots reconciles the replication slots of the local server.
 type Slots struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	lease    *leaseholder.Holder
-	peers    *peers.Poller
-	archive  *BacklogArchiver
+	pgserver.Env
+	lease   *leaseholder.Holder
+	peers   *peers.Poller
+	archive *BacklogArchiver
 
 	memberLastSeenAt map[string]time.Duration // by slot name: when the slot's member was last present
 	lastDroppedSlot  string                   // DesiredSlots.Removed of the last successful SyncSlots
@@ -59,17 +52,12 @@ type Slots struct {
 }
 
 // NewSlots returns a Slots that has not synchronized the server yet.
-func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, peers *peers.Poller, archive *BacklogArchiver) *Slots {
+func NewSlots(env pgserver.Env, lease *leaseholder.Holder, peers *peers.Poller, archive *BacklogArchiver) *Slots {
 	return &Slots{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		lease:    lease,
-		peers:    peers,
-		archive:  archive,
+		Env:     env,
+		lease:   lease,
+		peers:   peers,
+		archive: archive,
 	}
 }
 
@@ -86,8 +74,8 @@ const (
 // localPlanner returns the slotPlanner for this member's slots.
 func (s *Slots) localPlanner() slotPlanner {
 	_, isLeader := s.lease.LatestEpoch()
-	o := newSlotPlanner(s.store.Cluster, s.config.Dynamic, s.Self.Name, s.config.Tags(),
-		isLeader || s.server.Role == postgres.RolePrimary)
+	o := newSlotPlanner(s.Store.Cluster, s.Config.Dynamic, s.Self.Name, s.Config.Tags(),
+		isLeader || s.Server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
 	if withheld := s.withheldSlots().Names; len(withheld) > 0 {
 		o.permanentSlots = maps.Clone(o.permanentSlots)
@@ -111,12 +99,12 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 
 // LeaderStatus returns the content of the status key: the leader's position and the position of each slot.
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
-	seen := s.server.Status
+	seen := s.Server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
 		CurrentSite: s.Self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots()}
 	wanted, _ := s.localPlanner().desiredSlots()
 	add := func(name string, at wal.LSN) {
-		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
+		if _, permanent := s.Config.Slots[name]; at != 0 && (permanent || s.Config.MemberSlotsTTL > 0) {
 			st.Slots[name] = at
 		}
 	}
@@ -140,12 +128,12 @@ func (s *Slots) retainedMemberSlots() []string {
 	if s.memberLastSeenAt == nil {
 		s.memberLastSeenAt = map[string]time.Duration{}
 	}
-	for _, name := range s.store.Status.RetainSlots {
+	for _, name := range s.Store.Status.RetainSlots {
 		if _, ok := s.memberLastSeenAt[name]; !ok {
 			s.memberLastSeenAt[name] = now
 		}
 	}
-	for _, m := range s.store.Members {
+	for _, m := range s.Store.Members {
 		if !m.Tags.NoStream() {
 			s.memberLastSeenAt[slotname.ForMember(m.Name)] = now
 		}
@@ -156,7 +144,7 @@ func (s *Slots) retainedMemberSlots() []string {
 	delete(s.memberLastSeenAt, s.slotRequestedForRemoval())
 	var names []string
 	for name, seen := range s.memberLastSeenAt {
-		if slot, permanent := s.config.Slots[name]; now-seen < s.config.MemberSlotsTTL &&
+		if slot, permanent := s.Config.Slots[name]; now-seen < s.Config.MemberSlotsTTL &&
 			(!permanent || slot.Logical()) {
 			names = append(names, name)
 		}
@@ -171,8 +159,8 @@ func (s *Slots) OnLeaseAcquired() { s.memberLastSeenAt = nil }
 
 // desiredSlots returns the slots that the server should have.
 func (s *Slots) desiredSlots() postgres.DesiredSlots {
-	o, seen := s.localPlanner(), s.server.Status
-	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.ReadErr != nil, UnusedTimeout: s.config.MemberSlotsTTL,
+	o, seen := s.localPlanner(), s.Server.Status
+	w := postgres.DesiredSlots{Keep: s.Config.Pause || s.Store.ReadErr != nil, UnusedTimeout: s.Config.MemberSlotsTTL,
 		LeaderSlot: o.leaderSlotName(), StandbyCluster: o.standby,
 		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
@@ -190,7 +178,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 			slot.At = 0 // The slot's consumer advances it.
 		case !slot.Logical() && held != 0:
 			slot.At = min(slot.At, held)
-		case slot.Logical() && slot.At != 0 && s.leaderSlotLSNs == nil && s.store.Status.Version == s.store.PreviousLeaderStatusVersion:
+		case slot.Logical() && slot.At != 0 && s.leaderSlotLSNs == nil && s.Store.Status.Version == s.Store.PreviousLeaderStatusVersion:
 			// The published position is still the previous leader's, whose consumer may have been ahead of every
 			// standby. Advancing to it would skip what the new leader wrote at those positions, so the slot only has to
 			// exist.
@@ -201,13 +189,13 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	if slot, wanted := s.archive.desiredSlot(); wanted && s.hasRoomForArchiveSlot(w) {
 		w.Wanted[postgres.ArchiveSlot] = slot
 	}
-	for _, m := range s.config.IgnoreSlots {
+	for _, m := range s.Config.IgnoreSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
 	}
 	s.postponeLogicalSlots(&w)
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
-		w.Leader, _ = s.config.SourceFor(o.leader) // Without an address, the leader is not contacted.
-		w.Direct = s.server.UpstreamMember().Is(o.leader)
+		w.Leader, _ = s.Config.SourceFor(o.leader) // Without an address, the leader is not contacted.
+		w.Direct = s.Server.UpstreamMember().Is(o.leader)
 	}
 	s.Problems.Set(problemcode.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
@@ -215,12 +203,12 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 
 // hasRoomForArchiveSlot reports whether max_replication_slots allows one more slot than all that exist or are desired.
 func (s *Slots) hasRoomForArchiveSlot(w postgres.DesiredSlots) bool {
-	limit, err := strconv.Atoi(s.config.Settings.Parameters["max_replication_slots"])
+	limit, err := strconv.Atoi(s.Config.Settings.Parameters["max_replication_slots"])
 	if err != nil {
 		limit = 10 // the default
 	}
 	used := len(w.Wanted)
-	for _, slot := range s.server.Slots {
+	for _, slot := range s.Server.Slots {
 		if _, wanted := w.Wanted[slot.Name]; !wanted && slot.Name != postgres.ArchiveSlot {
 			used++
 		}
@@ -236,7 +224,7 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 	if s.retryNeeded || since >= slotSyncInterval && !s.slotsAreUpToDate(w) {
 		return true
 	}
-	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
+	if len(s.Config.Slots) > 0 && since >= max(s.Config.LoopWait, time.Second) {
 		return s.failures > 0 || !reflect.DeepEqual(w, s.lastDesired)
 	}
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
@@ -247,7 +235,7 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 // they never settle.
 // Neither does a slot that is behind its target, because a replica can advance it only as far as it has replayed.
 func (s *Slots) slotsAreUpToDate(w postgres.DesiredSlots) bool {
-	seen := s.server.Slots
+	seen := s.Server.Slots
 	needsChecks := func(slot postgres.Slot) bool {
 		target, wanted := w.Wanted[slot.Name]
 		usablePhysical := slot.Type == "physical" && slot.WALStatus != "lost"
@@ -282,7 +270,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	s.reportUndeclaredSlots()
 	s.reportWithheldSlots()
 	s.reportSlotsAheadOfWAL()
-	if !s.server.Responding || !s.config.Settings.UseSlots {
+	if !s.Server.Responding || !s.Config.Settings.UseSlots {
 		return
 	}
 	every, asks := s.leaderPollInterval()
@@ -290,7 +278,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 		s.leaderSlotLSNs = nil
 		s.archive.setLeaderArchivedLSN(0)
 	}
-	if s.store.ReadErr == nil {
+	if s.Store.ReadErr == nil {
 		s.reportedLSNs = nil
 	} else if !asks && len(s.reportedLSNs) == 0 {
 		return
@@ -301,16 +289,16 @@ func (s *Slots) Reconcile(ctx context.Context) {
 		return
 	}
 	s.lastDesired, s.lastSyncAt, s.retryNeeded = w, s.Host.Now(), false
-	s.lastObserved = s.server.Slots
+	s.lastObserved = s.Server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
 	mustPublish := s.PublishesSlotsOnCreation() && s.lacksPhysicalSlot(w)
-	begun := s.postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
+	begun := s.Postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
 			s.pollLeaderSlotPositions(ctx)
 			w = s.desiredSlots()
 		}
 		s.withholdMemberSlots(ctx, &w)
-		missing, err := s.postgres.SyncSlots(ctx, w)
+		missing, err := s.Postgres.SyncSlots(ctx, w)
 		s.recordMissingSlots(missing)
 		if err == nil {
 			s.lastDroppedSlot = w.Removed
@@ -334,13 +322,13 @@ func (s *Slots) Reconcile(ctx context.Context) {
 // created it. Only the leader does, and only with permanent slots: without them, replicas apply positions once per
 // slotSyncInterval.
 func (s *Slots) PublishesSlotsOnCreation() bool {
-	return len(s.config.Slots) > 0 && s.lease.HoldsLease()
+	return len(s.Config.Slots) > 0 && s.lease.HoldsLease()
 }
 
 // lacksPhysicalSlot reports whether a physical slot of w does not exist on the server.
 func (s *Slots) lacksPhysicalSlot(w postgres.DesiredSlots) bool {
 	for name, wanted := range w.Wanted {
-		if !wanted.Logical() && !slices.ContainsFunc(s.server.Slots, func(slot postgres.Slot) bool { return slot.Name == name }) {
+		if !wanted.Logical() && !slices.ContainsFunc(s.Server.Slots, func(slot postgres.Slot) bool { return slot.Name == name }) {
 			return true
 		}
 	}
@@ -394,17 +382,17 @@ func syncRemedy(err error) string {
 // the logical slots and would be delayed by going through the DCS.
 func (s *Slots) leaderPollInterval() (every time.Duration, ok bool) {
 	switch {
-	case s.server.Role != postgres.RoleReplica:
+	case s.Server.Role != postgres.RoleReplica:
 		return 0, false
-	case s.store.ReadErr != nil:
-		return max(s.config.LoopWait, time.Second), true
+	case s.Store.ReadErr != nil:
+		return max(s.Config.LoopWait, time.Second), true
 	}
-	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverNeedsSlotCatchUp()
+	return slotsCatchUpInterval, len(s.Config.Slots) > 0 && s.switchoverNeedsSlotCatchUp()
 }
 
 // pollLeaderSlotPositions fetches the slot and archive positions from the leader.
 func (s *Slots) pollLeaderSlotPositions(ctx context.Context) {
-	leader, ok := s.store.Member(s.store.Leader.Name)
+	leader, ok := s.Store.Member(s.Store.Leader.Name)
 	if !ok || leader.APIURL == "" || leader.Name == s.Self.Name {
 		return
 	}
@@ -417,31 +405,31 @@ func (s *Slots) pollLeaderSlotPositions(ctx context.Context) {
 // RequiredSettings returns the PostgreSQL settings that logical slots require, and the automatic parameters.
 func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	var out postgres.SlotSettings
-	if pgsettings.HasAutomaticParameters(s.config.PostgreSQL) {
+	if pgsettings.HasAutomaticParameters(s.Config.PostgreSQL) {
 		// The agent itself pauses replay for moments, which must not cause a reload.
-		out.Defaults = s.automatic.update(s.server.Status, max(s.config.MemberSlotsTTL, slotSyncInterval))
+		out.Defaults = s.automatic.update(s.Server.Status, max(s.Config.MemberSlotsTTL, slotSyncInterval))
 	}
-	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
+	if !s.Config.Settings.UseSlots || s.Config.StandbyCluster {
 		return out
 	}
 	o := s.localPlanner()
 	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
 	// replica, after the leader has dropped it.
-	left := s.server.Version >= 170000 && s.server.Role == postgres.RoleReplica &&
-		slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
+	left := s.Server.Version >= 170000 && s.Server.Role == postgres.RoleReplica &&
+		slices.ContainsFunc(s.Server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
 	out.Feedback = o.needsHotStandbyFeedback() || left
-	if len(o.logicalSlotNames()) == 0 && !left || !strings.EqualFold(s.config.Settings.Parameters["wal_level"], "logical") {
+	if len(o.logicalSlotNames()) == 0 && !left || !strings.EqualFold(s.Config.Settings.Parameters["wal_level"], "logical") {
 		return out
 	}
 	out.Synced = len(o.replicationChain()) == 1
-	if !o.selfIsLeader || s.server.Version < 170000 {
+	if !o.selfIsLeader || s.Server.Version < 170000 {
 		return out
 	}
-	for _, m := range s.store.Members {
+	for _, m := range s.Store.Members {
 		slot := slotname.ForMember(m.Name)
-		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.IsVoter(m.Name)
-		if !m.Tags.NoFailover() && votes && s.server.IsStreamingTo(m.Name) &&
-			slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
+		votes := s.Config.SynchronousMode == "" || s.Store.Sync.Leader == "" || s.Store.Sync.IsVoter(m.Name)
+		if !m.Tags.NoFailover() && votes && s.Server.IsStreamingTo(m.Name) &&
+			slices.ContainsFunc(s.Server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
 			out.Standbys = append(out.Standbys, slot)
 		}
 	}
@@ -451,17 +439,17 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 // PositionsToPublish returns the positions to publish in the REST API. A primary publishes all slots and the archive
 // position. A replica publishes the logical slots that are ready for a failover.
 func (s *Slots) PositionsToPublish() (out map[string]wal.LSN, archived wal.LSN) {
-	isPrimary := s.server.Role == postgres.RolePrimary
+	isPrimary := s.Server.Role == postgres.RolePrimary
 	switch {
-	case !s.server.Responding, !isPrimary && !s.config.Settings.UseSlots:
+	case !s.Server.Responding, !isPrimary && !s.Config.Settings.UseSlots:
 		return nil, 0
-	case !s.config.Settings.UseSlots:
+	case !s.Config.Settings.UseSlots:
 		return nil, s.archive.status().Until
 	case isPrimary:
 		st := s.LeaderStatus()
 		return st.Slots, st.Archive.Until
 	}
-	for _, slot := range s.server.Slots {
+	for _, slot := range s.Server.Slots {
 		if slot.Type == "logical" && slot.Unready == "" && slot.WALStatus != "lost" {
 			if out == nil {
 				out = map[string]wal.LSN{}
@@ -475,13 +463,13 @@ func (s *Slots) PositionsToPublish() (out map[string]wal.LSN, archived wal.LSN) 
 // SlotsNotReadyForFailover names the permanent logical slots whose consumers would lose changes if this replica were
 // promoted now.
 func (s *Slots) SlotsNotReadyForFailover() []string {
-	if s.server.Role != postgres.RoleReplica || len(s.config.Slots) == 0 {
+	if s.Server.Role != postgres.RoleReplica || len(s.Config.Slots) == 0 {
 		return nil
 	}
 	ready, _ := s.PositionsToPublish()
 	return slices.DeleteFunc(s.localPlanner().logicalSlotNames(), func(name string) bool {
 		_, isReady := ready[name]
-		return isReady || s.store.Status.Slots[name] == 0 // If the leader has no such slot either, nothing is lost.
+		return isReady || s.Store.Status.Slots[name] == 0 // If the leader has no such slot either, nothing is lost.
 	})
 }
 
@@ -490,7 +478,7 @@ func (s *Slots) describeUnreadySlots() string {
 	var out []string
 	for _, name := range s.SlotsNotReadyForFailover() {
 		why := "not created yet; it is created when its consumer advances"
-		for _, slot := range s.server.Slots {
+		for _, slot := range s.Server.Slots {
 			if slot.Name == name && slot.Type == "logical" {
 				why = "its WAL has been removed"
 				if slot.Unready != "" {

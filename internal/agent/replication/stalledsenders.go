@@ -54,7 +54,7 @@ func (p senderProgress) afterObservation(s postgres.Status) senderProgress {
 // Safety: a stalled standby only becomes the last choice. It is replaced through the usual steps, and never dropped
 // without a replacement.
 func (c *Sync) trackStalledStandbys() {
-	c.senderProgress = c.senderProgress.afterObservation(c.server.Status)
+	c.senderProgress = c.senderProgress.afterObservation(c.Server.Status)
 	var names []string
 	for _, s := range c.eligibleStandbys() {
 		if s.stalled {

@@ -9,13 +9,11 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
@@ -30,14 +28,10 @@ import (
 // Sync manages synchronous replication while this node is the leader. Package syncrep plans the steps. This
 // type applies them one at a time, each after the previous one has taken effect.
 type Sync struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
-	lease    *leaseholder.Holder
-	lineage  *lineage.Tracker
-	peers    *peers.Poller
+	pgserver.Env
+	lease   *leaseholder.Holder
+	lineage *lineage.Tracker
+	peers   *peers.Poller
 
 	standbysHaveAllData bool // see SetStandbysHaveAllData
 	replicaStandbyNames replicaStandbyNames
@@ -48,17 +42,12 @@ type Sync struct {
 }
 
 // NewSync returns a Sync that manages no server yet.
-func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
-	server *pgserver.Server, lease *leaseholder.Holder, lineage *lineage.Tracker, poller *peers.Poller) *Sync {
+func NewSync(env pgserver.Env, lease *leaseholder.Holder, lineage *lineage.Tracker, poller *peers.Poller) *Sync {
 	return &Sync{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-		lease:    lease,
-		lineage:  lineage,
-		peers:    poller,
+		Env:     env,
+		lease:   lease,
+		lineage: lineage,
+		peers:   poller,
 	}
 }
 
@@ -99,11 +88,11 @@ type primaryRunState struct {
 //
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
-	key := c.store.Sync
+	key := c.Store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.Self.Name)
 	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
-	mayHaveSyncStandbys := !noSyncStandbys || c.store.ReadErr != nil || c.KeyMayBeOutdated()
-	c.lineage.SetRejectClients(again && c.config.SynchronousMode != "" && mayHaveSyncStandbys)
+	mayHaveSyncStandbys := !noSyncStandbys || c.Store.ReadErr != nil || c.KeyMayBeOutdated()
+	c.lineage.SetRejectClients(again && c.Config.SynchronousMode != "" && mayHaveSyncStandbys)
 	return c.lineage.RejectClients
 }
 
@@ -133,17 +122,17 @@ func (c *Sync) admitClientsIfCaughtUp(ready syncrep.Names) {
 // Safety: an open epoch is not sufficient. While the cluster is paused, a replaced leader may keep running until its
 // deadline. The sync key then belongs to its successor, even if that has released the lease.
 func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
-	s, key := c.server.Status, c.store.Sync
+	s, key := c.Server.Status, c.Store.Sync
 	metadata, _ := c.lease.Metadata()
 	isLeader := c.lease.HoldsLease()
-	on := c.config.SynchronousMode != ""
+	on := c.Config.SynchronousMode != ""
 	if !isLeader || !on {
 		c.Problems.Clear(problemcode.SynchronousCommitOff, problemcode.CommitsBlocked, problemcode.NoSyncStandby,
 			problemcode.SyncStandbyUnverified, problemcode.SyncStandbyStalled, problemcode.SyncStandbyNameInvalid, problemcode.SiteMissing)
 	}
 	if !isLeader || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
-		if !isLeader || c.config.StandbyCluster {
+		if !isLeader || c.Config.StandbyCluster {
 			c.reconcileStandbyNamesOnReplica(ctx)
 		}
 		return nil
@@ -167,7 +156,7 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		c.setStandbyNames(ctx, c.acks)
 	case c.standbyNamesChangedExternally(s.SyncNames):
 		c.scheduleEarlyObservation(ctx)
-	case c.store.ReadErr != nil: // The standbys cannot be changed, but a primary that has restarted can admit clients.
+	case c.Store.ReadErr != nil: // The standbys cannot be changed, but a primary that has restarted can admit clients.
 		c.admitClientsIfCaughtUp(c.targetState().Ready)
 	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.Self.Name):
 		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
@@ -212,7 +201,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.switchoverFrom = ""
 	}
 	// A standby may have streamed long after the last cycle that saw it, and must get a whole loop_wait to reconnect (invariant I6).
-	c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.server.StandbyLostAt)
+	c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.Server.StandbyLostAt)
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the
@@ -239,10 +228,10 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 // ReportBlockedCommits reports that commits wait for a disconnected synchronous standby which the leader cannot
 // replace, because it cannot update the `sync` key.
 func (c *Sync) ReportBlockedCommits() {
-	s := c.server.Status
+	s := c.Server.Status
 	_, isLeader := c.lease.LatestEpoch()
-	managed := isLeader && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
-	dcsFailing := c.store.ReadErr != nil || c.syncKeyWriteFailed
+	managed := isLeader && c.Config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
+	dcsFailing := c.Store.ReadErr != nil || c.syncKeyWriteFailed
 	text := ""
 	if managed && dcsFailing {
 		var connected []string
@@ -260,18 +249,18 @@ func (c *Sync) ReportBlockedCommits() {
 // CommitsAreBlocked reports whether, at the last observation, the local primary rejected clients or had too few
 // streaming standbys to complete a commit.
 func (c *Sync) CommitsAreBlocked() bool {
-	s := c.server.Status
+	s := c.Server.Status
 	if s.Role != postgres.RolePrimary || s.SyncNames == "" || !cluster.WaitsForStandbys(s.SyncCommit) {
 		return false
 	}
 	var streaming []string
 	for _, sender := range s.Walsenders {
 		if sender.State == "streaming" {
-			streaming = append(streaming, c.store.MemberNameForApplication(sender.ApplicationName))
+			streaming = append(streaming, c.Store.MemberNameForApplication(sender.ApplicationName))
 		}
 	}
-	acks, err := parseSyncStandbyNames(s.SyncNames, c.store)
-	managed := err == nil && c.config.SynchronousMode != ""
+	acks, err := parseSyncStandbyNames(s.SyncNames, c.Store)
+	managed := err == nil && c.Config.SynchronousMode != ""
 	return managed && (c.lineage.RejectClients || syncrep.State{Acks: acks}.BlocksCommits(syncrep.NewNames(streaming...)))
 }
 
@@ -280,8 +269,8 @@ func (c *Sync) CommitsAreBlocked() bool {
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
 	standbysAbsent := len(w.Active) == 0 && !c.shouldAwaitFirstStandby()
-	level := c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
-	switch now := c.server.SyncCommit; {
+	level := c.Config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
+	switch now := c.Server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
 		p.Code = problemcode.SynchronousCommitOff
 		p.Cause = "synchronous_mode is on, but synchronous_commit is " + level + " in the configuration, " +
@@ -318,7 +307,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
 	var excluded, withoutSite []string
 	p := c.crossSitePlacement(c.Self.Site)
-	for _, m := range c.store.Members {
+	for _, m := range c.Store.Members {
 		switch {
 		case m.Name == c.Self.Name:
 		case m.Site == "" && !p.Allows(m.Site):
@@ -356,7 +345,7 @@ func (c *Sync) resetForNewPrimary(s postgres.Status) {
 	c.primarySince = c.Host.Now()
 	c.senderChecks = map[string]*senderIdentityCheck{}
 	var err error
-	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {
+	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.Store); err != nil {
 		c.Log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
 	}
 }
@@ -374,9 +363,9 @@ func (c *Sync) standbyNamesChangedExternally(names string) bool {
 // setStandbyNames sets synchronous_standby_names in the background.
 func (c *Sync) setStandbyNames(ctx context.Context, acks syncrep.Acks) {
 	c.pendingAcks = &acks
-	text, began := syncStandbyNames(acks, c.config.SynchronousMode == "on"), c.postmasterStart
-	begun := c.postgres.TryRunInBackground(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
-		from, err := c.postgres.SetSyncStandbys(ctx, text)
+	text, began := syncStandbyNames(acks, c.Config.SynchronousMode == "on"), c.postmasterStart
+	begun := c.Postgres.TryRunInBackground(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
+		from, err := c.Postgres.SetSyncStandbys(ctx, text)
 		if err != nil || from == 0 || !c.postmasterStart.Equal(began) {
 			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
 		}
@@ -384,7 +373,7 @@ func (c *Sync) setStandbyNames(ctx context.Context, acks syncrep.Acks) {
 			c.Log.Info("updated synchronous_standby_names", "old", cmp.Or(c.standbyNames, "(none)"), "new", cmp.Or(text, "(none)"))
 		}
 		c.acks, c.standbyNames, c.pendingAcks, c.catchUpLSN, c.acksKnown = acks, text, nil, from, true
-		c.server.RequestObservation()
+		c.Server.RequestObservation()
 		c.Inbox.WakeLoop()
 		return nil
 	})
@@ -403,7 +392,7 @@ func (c *Sync) scheduleEarlyObservation(ctx context.Context) {
 	c.Host.Go(func() {
 		sched.Sleep(ctx, c.Host, 50*time.Millisecond)
 		c.refreshPending = false
-		c.server.RequestObservation()
+		c.Server.RequestObservation()
 		c.Inbox.WakeLoop()
 	})
 }
@@ -421,7 +410,7 @@ func SyncKeyPutOp(v syncrep.Votes) dcs.Op {
 
 // targetState returns the target state of synchronous replication, using Patroni's selection rules.
 func (c *Sync) targetState() syncrep.Target {
-	d := c.config.Dynamic
+	d := c.Config.Dynamic
 	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.Self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
@@ -439,14 +428,14 @@ func (c *Sync) targetState() syncrep.Target {
 
 // crossSitePlacement returns the rule of synchronous_cross_site for a leader in the given site.
 func (c *Sync) crossSitePlacement(leaderSite string) syncrep.Placement {
-	return syncrep.Placement{Mode: c.config.SynchronousCrossSite, LeaderSite: leaderSite}
+	return syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: leaderSite}
 }
 
 // membersExcludedBySite returns the members, present or not, whose site rules them out as synchronous standbys of this
 // node. A standby can keep streaming after its key has expired.
 func (c *Sync) membersExcludedBySite() syncrep.Names {
 	var members []cluster.Member
-	for name, site := range c.store.LastSites {
+	for name, site := range c.Store.LastSites {
 		members = append(members, cluster.Member{Name: name, Site: site})
 	}
 	return c.crossSitePlacement(c.Self.Site).Excluded(members)
@@ -454,10 +443,10 @@ func (c *Sync) membersExcludedBySite() syncrep.Names {
 
 // describeMissingSite returns the cause of problemcode.SiteMissing for this leader, or "".
 func (c *Sync) describeMissingSite() string {
-	if c.config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.Self.Site != "" {
+	if c.Config.SynchronousCrossSite == dynconfig.CrossSiteAny || c.Self.Site != "" {
 		return ""
 	}
-	return "synchronous_cross_site is " + string(c.config.SynchronousCrossSite) + ", but the leader has no site, so its " +
+	return "synchronous_cross_site is " + string(c.Config.SynchronousCrossSite) + ", but the leader has no site, so its " +
 		"synchronous standbys are chosen from all members"
 }
 
@@ -478,10 +467,10 @@ type eligibleStandby struct {
 func (c *Sync) eligibleStandbys() []eligibleStandby {
 	var all []eligibleStandby
 	most, at := wal.LSN(0), c.commitLSNSelector()
-	for _, s := range c.server.Walsenders {
+	for _, s := range c.Server.Walsenders {
 		m, ok := c.memberByApplicationName(s.ApplicationName)
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.Self.Name
-		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
+		identified := ok && !c.isSuspectedImpostor(m.Name) && whyNameNotSynchronous(c.Store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, eligibleStandby{name: m.Name, site: m.Site, tags: m.Tags, diskFull: m.DiskFull,
 				unpromotable: m.Tags.NoFailover() || m.DiskFailed,
@@ -491,9 +480,9 @@ func (c *Sync) eligibleStandbys() []eligibleStandby {
 		}
 	}
 	if len(all) == 1 {
-		most = c.server.Current
+		most = c.Server.Current
 	}
-	if lag := c.config.MaximumLagOnSyncNode; lag > 0 {
+	if lag := c.Config.MaximumLagOnSyncNode; lag > 0 {
 		all = slices.DeleteFunc(all, func(s eligibleStandby) bool {
 			return most > at(s.Walsender) && int64(most-at(s.Walsender)) > lag
 		})
@@ -514,7 +503,7 @@ func (c *Sync) eligibleStandbys() []eligibleStandby {
 
 // commitLSNSelector returns a function that selects the standby position that synchronous_commit waits for.
 func (c *Sync) commitLSNSelector() func(postgres.Walsender) wal.LSN {
-	switch c.config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"] {
+	switch c.Config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"] {
 	case "remote_apply":
 		return func(s postgres.Walsender) wal.LSN { return s.Replayed }
 	case "remote_write":
@@ -525,20 +514,20 @@ func (c *Sync) commitLSNSelector() func(postgres.Walsender) wal.LSN {
 
 // memberByApplicationName returns the running member that streams under the given application_name.
 func (c *Sync) memberByApplicationName(application string) (cluster.Member, bool) {
-	i := slices.IndexFunc(c.store.Members, func(m cluster.Member) bool {
+	i := slices.IndexFunc(c.Store.Members, func(m cluster.Member) bool {
 		return strings.EqualFold(m.Name, application) && m.State == cluster.StateRunning
 	})
 	if i < 0 {
 		return cluster.Member{}, false
 	}
-	return c.store.Members[i], true
+	return c.Store.Members[i], true
 }
 
 // SetStandbyNamesToVoters sets synchronous_standby_names to the members that the next election will consult. A
 // restarted server may have an outdated value: a member that acquired the lease in the meantime has changed the sync
 // key, even if it never accepted writes.
 func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
-	key, d := c.store.Sync, c.config.Dynamic
+	key, d := c.Store.Sync, c.Config.Dynamic
 	if d.SynchronousMode == "" {
 		return nil
 	}
@@ -556,7 +545,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.Self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
-	_, err := c.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
+	_, err := c.Postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
 	return err
 }
 
@@ -568,7 +557,7 @@ func (c *Sync) AwaitRemovalFromSyncSet(ctx context.Context) {
 		return
 	}
 	began := c.Host.Now()
-	c.Host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.blocksCommitsNeedlessly() })
+	c.Host.Await(ctx, min(2*c.Config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.blocksCommitsNeedlessly() })
 	c.Log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.blocksCommitsNeedlessly(),
 		"duration", (c.Host.Now() - began).Round(time.Millisecond))
 	sched.Sleep(ctx, c.Host, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
@@ -576,16 +565,16 @@ func (c *Sync) AwaitRemovalFromSyncSet(ctx context.Context) {
 
 // blocksCommitsNeedlessly reports whether every commit waits for this standby although the leader could do without it.
 func (c *Sync) blocksCommitsNeedlessly() bool {
-	key, leader := c.store.Sync, c.store.Leader.Name
-	return c.config.SynchronousMode != "" && c.store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.Self.Name) &&
+	key, leader := c.Store.Sync, c.Store.Leader.Name
+	return c.Config.SynchronousMode != "" && c.Store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.Self.Name) &&
 		leader != c.Self.Name && strings.EqualFold(leader, key.Leader) &&
-		(!c.config.SynchronousModeStrict || c.hasOtherSyncCandidate(leader))
+		(!c.Config.SynchronousModeStrict || c.hasOtherSyncCandidate(leader))
 }
 
 // hasOtherSyncCandidate reports whether a member other than this one and the leader can be a synchronous standby.
 func (c *Sync) hasOtherSyncCandidate(leader string) bool {
-	primary, _ := c.store.Member(leader)
-	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
+	primary, _ := c.Store.Member(leader)
+	return slices.ContainsFunc(c.Store.Members, func(m cluster.Member) bool {
 		allowed := !m.Tags.NoSync() && c.crossSitePlacement(primary.Site).Allows(m.Site)
 		return m.Name != c.Self.Name && m.Name != leader && m.State == cluster.StateRunning && allowed
 	})

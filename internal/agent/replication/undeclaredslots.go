@@ -20,10 +20,10 @@ var tableSyncSlot = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
 // undeclaredSlots returns the local slots that have a consumer and no copies on the other members. An unused physical slot
 // does not count, because it is usually that of a former member and about to be dropped.
 func (s *Slots) undeclaredSlots() (found []postgres.Slot) {
-	for _, slot := range s.server.Slots {
+	for _, slot := range s.Server.Slots {
 		hasConsumer := slot.Type == "logical" || slot.Active
 		isInternal := slot.Name == postgres.ArchiveSlot || slot.Name == slotname.ConflictDetection || tableSyncSlot.MatchString(slot.Name)
-		if hasConsumer && !isInternal && !s.store.IsPermanentOrMemberSlot(slot.Name) {
+		if hasConsumer && !isInternal && !s.Store.IsPermanentOrMemberSlot(slot.Name) {
 			found = append(found, slot)
 		}
 	}
@@ -44,10 +44,10 @@ func (s *Slots) undeclaredLogicalSlots() (names []string) {
 // use_slots, the operator has taken responsibility for a slot.
 func (s *Slots) reportUndeclaredSlots() {
 	var found []problem.Problem
-	managesSlots := s.lease.HoldsLease() && s.config.Settings.UseSlots
+	managesSlots := s.lease.HoldsLease() && s.Config.Settings.UseSlots
 	for _, slot := range s.undeclaredSlots() {
 		ignores := func(m dynconfig.IgnoredSlotPattern) bool { return slot.Matches(postgres.SlotMatch(m)) }
-		if !managesSlots || slices.ContainsFunc(s.config.IgnoreSlots, ignores) {
+		if !managesSlots || slices.ContainsFunc(s.Config.IgnoreSlots, ignores) {
 			continue
 		}
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
@@ -66,7 +66,7 @@ func (s *Slots) reportUndeclaredSlots() {
 // were promoted now.
 func (s *Slots) SlotsLostByPromotion() []string {
 	lost := s.SlotsNotReadyForFailover()
-	for _, name := range s.store.Status.UndeclaredSlots {
+	for _, name := range s.Store.Status.UndeclaredSlots {
 		ready, _ := s.PositionsToPublish() // PostgreSQL may have synchronized the slot by itself.
 		if ready[name] == 0 && !slices.Contains(lost, name) {
 			lost = append(lost, name)

@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
-	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -29,26 +27,15 @@ const (
 // WALRemovalDetector detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop
 // and mostly appears to be streaming, so the only reliable sign is that its position does not advance.
 type WALRemovalDetector struct {
-	component.Env
-	store    *dcsstate.Store
-	config   *settings.Config
-	postgres *pgserver.Controller
-	server   *pgserver.Server
+	pgserver.Env
 
 	walGap
 	clonedAt time.Duration // when the data was last cloned
 }
 
 // NewWALRemovalDetector returns a WALRemovalDetector that knows of no missing WAL.
-func NewWALRemovalDetector(env component.Env, store *dcsstate.Store, config *settings.Config,
-	pg *pgserver.Controller, server *pgserver.Server) *WALRemovalDetector {
-	return &WALRemovalDetector{
-		Env:      env,
-		store:    store,
-		config:   config,
-		postgres: pg,
-		server:   server,
-	}
+func NewWALRemovalDetector(env pgserver.Env) *WALRemovalDetector {
+	return &WALRemovalDetector{Env: env}
 }
 
 // walGap is a WAL position at which the replica is stuck.
@@ -76,11 +63,11 @@ type walGap struct {
 // Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
 // advanced for a while. A standby leader checks the remote cluster, whose WAL ends at remoteLSN.
 func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
-	seen, now, leader, end := s.server.Status, s.Host.Now(), s.store.Leader.Name, s.store.Status.Optime
+	seen, now, leader, end := s.Server.Status, s.Host.Now(), s.Store.Leader.Name, s.Store.Status.Optime
 	if now-s.clonedAt > cloneProblemRetention {
 		s.Problems.Clear(problemcode.CloneFallback)
 	}
-	if leader == s.Self.Name && s.config.Remote.Host != "" {
+	if leader == s.Self.Name && s.Config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, remoteLSN
 	}
 	if !seen.Responding && leader == s.leader {
@@ -93,12 +80,12 @@ func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 		s.Problems.Clear(problemcode.WALRemoved)
 		return
 	}
-	if now-s.stuckSince < walCheckDelay || now < s.nextCheckAt || s.checking || s.config.Tags().NoStream() {
+	if now-s.stuckSince < walCheckDelay || now < s.nextCheckAt || s.checking || s.Config.Tags().NoStream() {
 		return
 	}
 	sources := make([]postgres.Source, 0, 2)
-	for _, name := range []string{leader, string(s.server.UpstreamMember())} { // With replicatefrom, either may have the WAL.
-		if src, err := s.config.SourceFor(name); err == nil && (len(sources) == 0 || name != leader) {
+	for _, name := range []string{leader, string(s.Server.UpstreamMember())} { // With replicatefrom, either may have the WAL.
+		if src, err := s.Config.SourceFor(name); err == nil && (len(sources) == 0 || name != leader) {
 			sources = append(sources, src)
 		}
 	}
@@ -120,11 +107,11 @@ func (s *WALRemovalDetector) Reconcile(ctx context.Context, remoteLSN wal.LSN) {
 func (s *WALRemovalDetector) checkWALRemoved(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
 	noCopy error) {
 	for _, src := range sources {
-		if err := s.postgres.CheckWALAvailable(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
+		if err := s.Postgres.CheckWALAvailable(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
 			return false, nil
 		}
 	}
-	return true, s.postgres.CheckClone(ctx, sources[0])
+	return true, s.Postgres.CheckClone(ctx, sources[0])
 }
 
 // handleCheckResult processes the result of a check. The WAL counts as removed only after two consecutive checks,
@@ -196,9 +183,9 @@ func (s *WALRemovalDetector) ShouldRetryReceiver() bool {
 // ReplicationState returns the replication_state to publish.
 func (s *WALRemovalDetector) ReplicationState() string {
 	switch {
-	case s.server.Streaming && s.consecutiveMisses < 2:
+	case s.Server.Streaming && s.consecutiveMisses < 2:
 		return cluster.ReplicationStreaming
-	case s.server.RestoreCommand:
+	case s.Server.RestoreCommand:
 		return cluster.ReplicationFromArchive
 	}
 	return ""

@@ -53,17 +53,17 @@ func withheldSlotsOf(record cluster.WithheldSlots, declared map[string]dynconfig
 }
 
 func (s *Slots) withheldSlots() cluster.WithheldSlots {
-	if s.config.StandbyCluster { // It has no logical slots, so a restore of its source affects no consumer here.
-		restore, _ := latestRestore(s.server.History)
+	if s.Config.StandbyCluster { // It has no logical slots, so a restore of its source affects no consumer here.
+		restore, _ := latestRestore(s.Server.History)
 		return cluster.WithheldSlots{Restore: restore}
 	}
-	return withheldSlotsOf(s.store.Status.WithheldSlots, s.config.Slots, s.server.Status)
+	return withheldSlotsOf(s.Store.Status.WithheldSlots, s.Config.Slots, s.Server.Status)
 }
 
 // postponeLogicalSlots keeps w from creating logical slots while it is unknown whether the server has been restored. A server
 // that recovers to a target promotes itself, possibly between the last observation and the call of SyncSlots.
 func (s *Slots) postponeLogicalSlots(w *postgres.DesiredSlots) {
-	seen, leader := s.server.Status, s.store.Leader.Name
+	seen, leader := s.Server.Status, s.Store.Leader.Name
 	hasKnownHistory := seen.Role == postgres.RolePrimary && (seen.Timeline <= 1 || seen.History.Tip == seen.Timeline)
 	followsLeader := seen.Role == postgres.RoleReplica && leader != "" && leader != s.Self.Name
 	if hasKnownHistory || followsLeader {
@@ -86,7 +86,7 @@ func (s *Slots) postponeLogicalSlots(w *postgres.DesiredSlots) {
 // leaves no slots. A member that has shown compatible WAL gets other WAL only after its agent has given it another upstream.
 func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlots) {
 	metadata, _ := s.lease.Metadata()
-	local := ancestry.PromotionsIn(s.server.History)
+	local := ancestry.PromotionsIn(s.Server.History)
 	isForeign := func(p cluster.Promotion) bool { return !ancestry.HasPromotion(local, p.ID) }
 	isOnLineage := !slices.ContainsFunc(ancestry.Lineage(metadata), isForeign)
 	if len(metadata.Discarded) == 0 && isOnLineage {
@@ -94,15 +94,15 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 	}
 	w.Wanted = maps.Clone(w.Wanted)
 	for _, name := range slices.Sorted(maps.Keys(w.Wanted)) {
-		exists := slices.ContainsFunc(s.server.Slots, func(slot postgres.Slot) bool { return slot.Name == name })
-		i := slices.IndexFunc(s.store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == name })
-		isMemberSlot := i >= 0 || slices.Contains(s.store.Status.RetainSlots, name)
+		exists := slices.ContainsFunc(s.Server.Slots, func(slot postgres.Slot) bool { return slot.Name == name })
+		i := slices.IndexFunc(s.Store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == name })
+		isMemberSlot := i >= 0 || slices.Contains(s.Store.Status.RetainSlots, name)
 		if exists || !isMemberSlot {
 			continue
 		}
 		var peer policy.Peer // An absent member counts as unreachable.
 		if i >= 0 {
-			m := s.store.Members[i]
+			m := s.Store.Members[i]
 			peer = s.peers.Poll(ctx, []cluster.Member{m})[0].PolicyPeer(m)
 			if m.APIURL == "" {
 				// Only the member key describes this member's WAL, and it may be outdated: while its agent was down, the server may
@@ -127,7 +127,7 @@ func (s *Slots) withholdMemberSlots(ctx context.Context, w *postgres.DesiredSlot
 // LineageForMemberKey returns what a member without a REST API publishes, so that its upstream creates its slot. own is its WAL.
 func (s *Slots) LineageForMemberKey(own ancestry.Branch) (lastPromotion, seenDiscarded string) {
 	metadata, _ := s.lease.Metadata()
-	if isKnown := own.History.Known() || s.server.Data == postgres.DataEmpty; !isKnown || len(metadata.Discarded) == 0 {
+	if isKnown := own.History.Known() || s.Server.Data == postgres.DataEmpty; !isKnown || len(metadata.Discarded) == 0 {
 		return "", ""
 	}
 	for _, p := range own.Promotions {
@@ -141,7 +141,7 @@ func (s *Slots) LineageForMemberKey(own ancestry.Branch) (lastPromotion, seenDis
 // reportWithheldSlots makes the leader report each slot that waits for an operator.
 func (s *Slots) reportWithheldSlots() {
 	var found []problem.Problem
-	if withheld := s.withheldSlots(); s.lease.HoldsLease() && s.config.Settings.UseSlots {
+	if withheld := s.withheldSlots(); s.lease.HoldsLease() && s.Config.Settings.UseSlots {
 		for _, name := range withheld.Names {
 			found = append(found, problem.Problem{
 				Code:    problemcode.SlotWithheld,

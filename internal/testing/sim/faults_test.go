@@ -180,7 +180,7 @@ func codeBugs() []codeBug {
 		{"a deposed leader updates the sync key", "internal/agent/publish.go", "txn.If = append(txn.If, dcs.Cond{Key: cluster.KeySync,",
 			"txn = dcs.Txn{}\n\ttxn.If = append(txn.If, dcs.Cond{Key: cluster.KeySync,", early},
 		{"a leader commits alone without waiting for a standby", "internal/agent/replication/firststandby.go",
-			"absentFor < c.config.LoopWait ||", "absentFor < c.config.LoopWait/2 ||", early},
+			"absentFor < c.Config.LoopWait ||", "absentFor < c.Config.LoopWait/2 ||", early},
 		{"a leader commits alone before it changes the sync key", "internal/core/syncrep/plan.go",
 			"p.planSyncKeyChange(0, nil, false)\n", "p.steps = append(p.steps, Step{Kind: StepAcks}, Step{Kind: StepRefresh})\n", early},
 		{"a leader commits alone although a standby streams", "internal/agent/replication/sync.go",
