@@ -9,8 +9,8 @@
 // The election rules are in package policy, and the lease timing is in package lease. This package never starts or
 // kills a postmaster itself; the guard (package fence) does.
 //
-// Each component with a state of its own is a subpackage, or a small type with a constructor such as tasks. The methods
-// of Node are the steps that involve several components. ARCHITECTURE.md lists the subpackages.
+// Each component with a state of its own is a subpackage, or a small type such as tasks. The methods of Node are the
+// steps that involve several components. ARCHITECTURE.md lists the subpackages.
 //
 // To read the code, start with Node.runCycle in node.go, then observe.go, view.go and act.go. Package sched
 // describes the concurrency model.

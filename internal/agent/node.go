@@ -155,7 +155,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.guard = fencing.New(env, n.writeTracker, deps.Machine, c.FenceRequired)
 	n.lease = leaseholder.New(env, n.store, n.config, n.guard)
 
-	n.report = newReport(env)
+	n.report = &report{Env: env}
 	n.publisher = newPublisher(env, callbackrunner.New(c.Callbacks, env.Log), n.isBootstrapping)
 	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
 
@@ -176,7 +176,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.pageSender = prewarm.NewSender(serverEnv, deps.Peers)
 	n.pageLoader = prewarm.NewLoader(serverEnv)
 
-	n.tasks = newTasks(env, n.stateDir, n.config, n.server, n.guard, n.tracer)
+	n.tasks = &tasks{Env: env, stateDir: n.stateDir, config: n.config, server: n.server, guard: n.guard, tracer: n.tracer}
 	n.walTransfer = &walTransfer{Env: env, store: n.store, postgres: n.postgres, server: n.server, lease: n.lease, tasks: n.tasks,
 		peers: n.peers, revocation: n.revocation, client: deps.Peers, taskName: n.currentTaskName}
 	n.prober = &prober{Env: env, guard: n.guard, stateDir: stateDir, peers: n.peers, report: n.report,
@@ -189,15 +189,15 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		removesOnExit: c.RemoveStandbySignalOnExit}
 	n.upgrade = upgrade.New(env, n.store, n.postgres, n.server, n.lineage, deps.Peers)
 	n.restore = restore.New(env, n.store, n.server, c.Restorer)
-	n.requests = newRequests(env, n.config, n.server)
-	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
+	n.requests = &requests{Env: env, config: n.config, server: n.server}
+	n.scripts = &scripts{Env: env, config: n.config, Scripts: deps.Scripts, demotionHook: c.BeforeDemotion}
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
 	n.sessions = &sessionMonitor{Env: env, store: n.store, postgres: n.postgres, guard: n.guard, tasks: n.tasks,
 		isBootstrapping: n.isBootstrapping}
 	n.comparer = &leaderComparer{Env: serverEnv, tasks: n.tasks, scripts: n.scripts}
 	n.comparer.client, _ = c.Peers.(comparisonClient)
-	n.monitor = newVerdictMonitor(env, n.store, n.peers, n.report, c.Judge)
-	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.monitor)
+	n.monitor = &verdictMonitor{Env: env, store: n.store, peers: n.peers, report: n.report, judge: c.Judge}
+	n.overviewCache = &overviewCache{Env: env, store: n.store, peers: n.peers, eventLog: n.eventLog, monitor: n.monitor}
 
 	n.report.Store(&api.Report{
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,

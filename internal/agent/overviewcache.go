@@ -35,17 +35,6 @@ type overviewCache struct {
 	refreshing   bool // a refresh is in progress
 }
 
-func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Poller, eventLog *journal.Log,
-	monitor *verdictMonitor) *overviewCache {
-	return &overviewCache{
-		Env:      env,
-		store:    store,
-		peers:    peers,
-		eventLog: eventLog,
-		monitor:  monitor,
-	}
-}
-
 const (
 	overviewMaxAge      = time.Second
 	overviewReadTimeout = 2 * time.Second // timeout for reading the DCS

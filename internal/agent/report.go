@@ -37,12 +37,6 @@ type report struct {
 	planned          plannedOperationTracker
 }
 
-func newReport(env component.Env) *report {
-	return &report{
-		Env: env,
-	}
-}
-
 // Load returns the published status.
 func (r *report) Load() *api.Report { return r.current.Load() }
 

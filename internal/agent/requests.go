@@ -30,14 +30,6 @@ type requests struct {
 	droppedAt time.Duration // when an accepted request was last reported as dropped
 }
 
-func newRequests(env component.Env, config *settings.Config, server *pgserver.Server) *requests {
-	return &requests{
-		Env:    env,
-		config: config,
-		server: server,
-	}
-}
-
 type pendingRestart struct {
 	api.RestartRequest
 	requestedAt time.Duration

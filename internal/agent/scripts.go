@@ -51,16 +51,6 @@ type scripts struct {
 	checking     sync.Mutex           // held during Check, outside the host
 }
 
-func newScripts(env component.Env, config *settings.Config, hooks Scripts,
-	beforeDemotion func(context.Context) error) *scripts {
-	return &scripts{
-		Env:          env,
-		config:       config,
-		Scripts:      hooks,
-		demotionHook: beforeDemotion,
-	}
-}
-
 // scriptsConfigResult is the result of a call to Scripts.Configure.
 type scriptsConfigResult struct {
 	done bool

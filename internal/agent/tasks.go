@@ -39,18 +39,6 @@ type tasks struct {
 	lastStepDown stepDownRecord
 }
 
-func newTasks(env component.Env, stateDir *statedir.Dir, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
-	trace *journal.OperationTracer) *tasks {
-	return &tasks{
-		Env:      env,
-		stateDir: stateDir,
-		config:   config,
-		server:   server,
-		guard:    guard,
-		tracer:   trace,
-	}
-}
-
 // task is a long-running action that runs concurrently with the loop.
 type task struct {
 	kind              policy.TaskKind

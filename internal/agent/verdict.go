@@ -50,10 +50,6 @@ type verdictMonitor struct {
 	lastDigest  string
 }
 
-func newVerdictMonitor(env component.Env, store *dcsstate.Store, peers *peers.Poller, report *report, judge Judge) *verdictMonitor {
-	return &verdictMonitor{Env: env, store: store, peers: peers, report: report, judge: judge}
-}
-
 // evaluateIfDue evaluates the health of the cluster in the background, if that is due or the cluster has changed.
 func (m *verdictMonitor) evaluateIfDue(ctx context.Context) {
 	enabled := m.judge != nil && m.store.HasRead

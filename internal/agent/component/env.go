@@ -20,8 +20,7 @@ type Identity struct {
 	Instance string
 }
 
-// Env holds the services that all components of a node share. It refers to no component. A constructor takes an Env
-// and keeps the fields that its component uses.
+// Env holds the services that all components of a node share. It refers to no component. Each component embeds it.
 type Env struct {
 	Self     Identity
 	Host     sched.Host

@@ -34,7 +34,6 @@ var trackedKeys = []string{
 // the lease record. The saved record then has a higher epoch or counter than any backup that lacks the change.
 type KnownStateTracker struct {
 	component.Env
-	disk component.Disk
 
 	cluster.KnownState
 
@@ -55,17 +54,9 @@ type KnownStateTracker struct {
 	saving         bool
 }
 
-// newKnownStateTracker returns a tracker that knows nothing until Load or Observe is called.
-func newKnownStateTracker(env component.Env) *KnownStateTracker {
-	return &KnownStateTracker{
-		Env:  env,
-		disk: env.Disk,
-	}
-}
-
 // Load reads the state that an earlier process saved. Without a usable file the member starts with no state.
 func (t *KnownStateTracker) Load() {
-	b, err := t.disk.Load(cluster.KnownStateFile)
+	b, err := t.Disk.Load(cluster.KnownStateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -268,7 +259,7 @@ func (t *KnownStateTracker) SaveInBackground(ctx context.Context) {
 			t.dirty = false
 			b, err := cluster.KnownStateFormat.Marshal(t.KnownState)
 			if err == nil {
-				err = t.disk.Save(ctx, cluster.KnownStateFile, b)
+				err = t.Disk.Save(ctx, cluster.KnownStateFile, b)
 			}
 			if err != nil {
 				t.dirty = true

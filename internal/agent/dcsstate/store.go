@@ -76,7 +76,7 @@ func New(env component.Env, client Client, roster RosterFunc, decode func(dcs.Sn
 		Env:     env,
 		Client:  client,
 		decode:  decode,
-		Tracker: newKnownStateTracker(env),
+		Tracker: &KnownStateTracker{Env: env},
 
 		readRoster: roster,
 		LastSites:  map[string]string{},

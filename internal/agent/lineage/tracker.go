@@ -17,7 +17,6 @@ import (
 // Tracker describes the WAL in the data directory, and keeps what the directory cannot tell about itself.
 type Tracker struct {
 	component.Env
-	disk   component.Disk
 	server *pgserver.Server
 	guard  *fencing.Guard
 
@@ -31,7 +30,6 @@ type Tracker struct {
 func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard) *Tracker {
 	return &Tracker{
 		Env:    env,
-		disk:   env.LoopDisk,
 		server: server,
 		guard:  guard,
 	}
@@ -39,7 +37,7 @@ func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard
 
 // Open loads the persistent state.
 func (p *Tracker) Open() (err error) {
-	if p.persistentState, err = loadState(p.disk); err != nil {
+	if p.persistentState, err = loadState(p.LoopDisk); err != nil {
 		return err
 	}
 	p.setScope(p.Self.Scope)

@@ -21,7 +21,7 @@ import (
 
 // trackerOf returns a Tracker with an empty state, for a running server with the given status.
 func trackerOf(t *testing.T, status postgres.Status) *Tracker {
-	p := &Tracker{Env: component.Env{Log: slog.New(slog.DiscardHandler)}, disk: stateDisk(t.TempDir()), server: &pgserver.Server{Status: status},
+	p := &Tracker{Env: component.Env{Log: slog.New(slog.DiscardHandler), LoopDisk: stateDisk(t.TempDir())}, server: &pgserver.Server{Status: status},
 		guard: &fencing.Guard{State: guardapi.State{Nonce: "g", Postmaster: guardapi.Postmaster{Running: true, PID: 7}}}}
 	require.NoError(t, p.Open())
 	return p

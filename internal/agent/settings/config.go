@@ -47,7 +47,6 @@ type Options struct {
 // stays in effect.
 type Config struct {
 	component.Env
-	disk    component.Disk
 	store   *dcsstate.Store
 	options Options
 
@@ -82,7 +81,6 @@ type Config struct {
 func New(env component.Env, store *dcsstate.Store, options Options) *Config {
 	return &Config{
 		Env:            env,
-		disk:           env.DataDisk,
 		store:          store,
 		options:        options,
 		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
@@ -101,7 +99,7 @@ func (c *Config) CertificateExpiry() map[string]time.Time { return c.options.Cer
 // bootstrap.dcs stays in effect.
 func (c *Config) Load() {
 	c.disableUnsupported()
-	b, err := c.disk.Load(DynamicConfigFileName)
+	b, err := c.DataDisk.Load(DynamicConfigFileName)
 	var raw map[string]any
 	if err == nil {
 		err = json.Unmarshal(b, &raw)
@@ -322,7 +320,7 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 	value = bytes.Clone(value)
 	c.dynamicFileContent, c.savingDynamicFile = value, true // A failed write is retried at the next change.
 	c.Host.Go(func() {
-		err := c.disk.Save(ctx, DynamicConfigFileName, value)
+		err := c.DataDisk.Save(ctx, DynamicConfigFileName, value)
 		c.savingDynamicFile = false
 		c.Inbox.Post(func() {
 			if err != nil {
