@@ -185,6 +185,15 @@ type ReloadResult struct {
 func (c Config) agentConfig() agent.Config {
 	peers := internalrest.NewClient(c.Peers)
 	a := agent.Config{
+		Options: settings.Options{
+			Local:             c.Local,
+			Tags:              cluster.Tags(c.Tags),
+			Bootstrap:         c.Bootstrap,
+			NoBootstrap:       c.NoBootstrap,
+			ForbidDCSCommands: c.ForbidDCSCommands,
+			Warnings:          c.Warnings,
+			CertificateExpiry: c.CertificateExpiry,
+		},
 		Name:                  c.Name,
 		Scope:                 c.Scope,
 		Store:                 c.Store,
@@ -195,14 +204,9 @@ func (c Config) agentConfig() agent.Config {
 		Peers:                 peers,
 		StateDir:              c.StateDir,
 		Site:                  c.Site,
-		Tags:                  cluster.Tags(c.Tags),
-		Local:                 c.Local,
-		ForbidDCSCommands:     c.ForbidDCSCommands,
-		Bootstrap:             c.Bootstrap,
 		BootstrapFromBackup:   c.BootstrapFromBackup,
 		Roster:                c.Roster,
 		ProbeDCSPeers:         c.ProbeDCSPeers,
-		NoBootstrap:           c.NoBootstrap,
 		AllowInvalidBootstrap: c.AllowInvalidBootstrap,
 		Fence:                 c.Fence,
 		FenceRequired:         c.FenceRequired,
@@ -216,11 +220,9 @@ func (c Config) agentConfig() agent.Config {
 
 		RemoveStandbySignalOnExit: c.RemoveStandbySignalOnExit,
 
-		Log:               c.Log,
-		Version:           c.Version,
-		Warnings:          c.Warnings,
-		CertificateExpiry: c.CertificateExpiry,
-		Clock:             c.Clock,
+		Log:     c.Log,
+		Version: c.Version,
+		Clock:   c.Clock,
 	}
 	if c.OnReload != nil {
 		a.OnReload = func(ctx context.Context) (settings.ReloadResult, error) {

@@ -53,6 +53,8 @@ import (
 type Config struct {
 	// These fields are those of ha.Config, which documents them.
 
+	settings.Options
+
 	Name     string
 	Scope    string
 	APIURL   string
@@ -72,19 +74,11 @@ type Config struct {
 	Scripts        Scripts
 
 	Site string
-	Tags cluster.Tags
 
-	NoBootstrap           bool
 	BootstrapFromBackup   bool
 	Roster                func(context.Context) ([]string, error)
 	ProbeDCSPeers         func(context.Context) map[string]error
-	Bootstrap             map[string]any
 	AllowInvalidBootstrap bool
-
-	Local             postgres.Settings
-	ForbidDCSCommands bool
-	Warnings          []string
-	CertificateExpiry map[string]time.Time
 
 	StopTimeout               time.Duration
 	StopOnExit                bool
@@ -103,9 +97,6 @@ type Config struct {
 	Guard guardapi.Client
 	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
 	Peers peers.Client
-	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
-	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
-	OnReload func(context.Context) (settings.ReloadResult, error)
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
 	// OnSnapshot, if not nil, is called from the HA loop with each read of the DCS. It must neither block nor retain c.
@@ -159,21 +150,6 @@ func (c *Config) newDCSClient() *dcsclient.Client {
 		return client
 	}
 	return dcsclient.New(c.Store, nil)
-}
-
-// settingsOptions returns the fields that package settings manages.
-func (c *Config) settingsOptions(caps postgres.Capabilities) settings.Options {
-	return settings.Options{
-		Local:             c.Local,
-		Tags:              c.Tags,
-		Bootstrap:         c.Bootstrap,
-		NoBootstrap:       c.NoBootstrap,
-		ForbidDCSCommands: c.ForbidDCSCommands,
-		Warnings:          c.Warnings,
-		CertificateExpiry: c.CertificateExpiry,
-		OnReload:          c.OnReload,
-		Capabilities:      caps,
-	}
 }
 
 // applyDefaultsAndValidate fills in defaults from the Controller and returns one error that lists every missing or

@@ -148,7 +148,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 
 	// Each component depends only on those above it.
 	n.store = dcsstate.New(env, deps.Store, deps.adaptRoster(c.Roster), deps.Decode)
-	n.config = settings.New(env, n.store, c.settingsOptions(deps.Postgres.Capabilities()))
+	n.config = settings.New(env, n.store, c.Options, deps.Postgres.Capabilities())
 	n.postgres = pgserver.NewController(env, deps.Postgres)
 	n.server = pgserver.New(env, n.store, n.config, n.postgres, n.writeTracker)
 	serverEnv := pgserver.Env{Env: env, Store: n.store, Config: n.config, Postgres: n.postgres, Server: n.server}

@@ -224,10 +224,11 @@ func (b *bubble) start(name string) {
 		n.log = slog.New(slog.NewTextHandler(&n.logged, nil))
 	}
 	node, err := agent.New(agent.Config{
-		Name: name, Scope: cmp.Or(n.scope, "demo"), AllowInvalidBootstrap: true, Tags: n.tags, Local: n.local, OnReload: n.reload,
+		Name: name, Scope: cmp.Or(n.scope, "demo"), AllowInvalidBootstrap: true,
+		Options: settings.Options{Tags: n.tags, Local: n.local, OnReload: n.reload, Bootstrap: b.bootstrap},
 		APIURL:  "http://" + cmp.Or(n.api, name) + "/patroni",
 		ConnURL: "postgres://" + name + ":5432/postgres", StateDir: n.stateDir,
-		Store: n.through, Postgres: n.control, Guard: n.guarded, Peers: n.peers, Clock: b.clock, Bootstrap: b.bootstrap,
+		Store: n.through, Postgres: n.control, Guard: n.guarded, Peers: n.peers, Clock: b.clock,
 		Scripts: n.scripts, Log: n.log, RemoveStandbySignalOnExit: n.isInPod,
 		Callbacks: append([]callbacks.Callback{callbacks.With(callbacks.Func(
 			func(_ context.Context, e callbacks.Event) error {

@@ -17,7 +17,9 @@ import (
 func TestReload(t *testing.T) {
 	var next settings.ReloadResult
 	var failure error
-	n := bare(t, Config{OnReload: func(context.Context) (settings.ReloadResult, error) { return next, failure }})
+	n := bare(t, Config{Options: settings.Options{
+		OnReload: func(context.Context) (settings.ReloadResult, error) { return next, failure },
+	}})
 	ctx := t.Context()
 	next = settings.ReloadResult{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Messages: []string{"citus is ignored"}}
 	messages, err := n.Reload(ctx)
@@ -45,11 +47,11 @@ func TestReload(t *testing.T) {
 // A reload that waits for a hung one returns when its context is done.
 func TestReloadBehindHungReload(t *testing.T) {
 	began, release := make(chan struct{}), make(chan struct{})
-	n := bare(t, Config{OnReload: func(context.Context) (settings.ReloadResult, error) {
+	n := bare(t, Config{Options: settings.Options{OnReload: func(context.Context) (settings.ReloadResult, error) {
 		close(began)
 		<-release
 		return settings.ReloadResult{}, errors.New("over")
-	}})
+	}}})
 	first := make(chan error, 1)
 	go func() { _, err := n.Reload(t.Context()); first <- err }()
 	<-began
@@ -62,12 +64,12 @@ func TestReloadBehindHungReload(t *testing.T) {
 }
 
 func TestWarningsAreProblemsUntilReloaded(t *testing.T) {
-	n := bare(t, Config{
+	n := bare(t, Config{Options: settings.Options{
 		Warnings: []string{"first; remedy", "second; remedy"},
 		OnReload: func(context.Context) (settings.ReloadResult, error) {
 			return settings.ReloadResult{Warnings: []string{"second; remedy"}}, nil
 		},
-	})
+	}})
 	n.config.ReportWarnings()
 	require.Len(t, n.problems.All(), 2)
 	_, err := n.Reload(t.Context())

@@ -63,7 +63,7 @@ func describeRequirements(unmet []capabilityRequirement) string {
 // is missing, or "".
 func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
 	unmet := func(raw map[string]any) []capabilityRequirement {
-		return UnmetRequirements(c.options.Capabilities, postgres.Settings{}, dynconfig.Parse(raw))
+		return UnmetRequirements(c.capabilities, postgres.Settings{}, dynconfig.Parse(raw))
 	}
 	var tolerated []capabilityRequirement
 	if before != nil {
@@ -77,7 +77,7 @@ func (c *Config) WhyChangeUnsupported(before, after map[string]any) string {
 // reportUnsupported reports the settings that need a missing capability. Another member or tool can write them to the
 // DCS, and a reload can bring them.
 func (c *Config) reportUnsupported() {
-	unmet := UnmetRequirements(c.options.Capabilities, pgsettings.Stack(c.overlay.Settings, c.options.Local), c.Dynamic)
+	unmet := UnmetRequirements(c.capabilities, pgsettings.Stack(c.overlay.Settings, c.options.Local), c.Dynamic)
 	c.Problems.Set(problemcode.CapabilityMissing, describeRequirements(unmet),
 		"turn the setting off, or use a controller that has the capability")
 	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r capabilityRequirement) bool {
@@ -87,7 +87,7 @@ func (c *Config) reportUnsupported() {
 
 // disableUnsupported turns off the settings that the node can do without if their capability is missing.
 func (c *Config) disableUnsupported() {
-	caps := c.options.Capabilities
+	caps := c.capabilities
 	c.Settings.UseSlots = c.Settings.UseSlots && caps.Slots != nil
 	c.Settings.UseRewind = c.Settings.UseRewind && caps.Rewind != nil
 }

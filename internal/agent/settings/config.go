@@ -25,7 +25,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Options holds the local configuration. The fields of the same names in agent.Config describe it.
+// Options holds the local configuration. The fields of the same names in ha.Config describe it.
 type Options struct {
 	Local             postgres.Settings
 	Tags              cluster.Tags
@@ -34,10 +34,9 @@ type Options struct {
 	ForbidDCSCommands bool
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
-	OnReload          func(context.Context) (ReloadResult, error)
-
-	// Capabilities are those of the PostgreSQL controller. A setting that needs a missing one is reported.
-	Capabilities postgres.Capabilities
+	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
+	// their context is done. After an error, all previous settings stay in effect. If nil, there is nothing to reload.
+	OnReload func(context.Context) (ReloadResult, error)
 }
 
 // Config is the configuration in effect: the valid part of the dynamic configuration, and the PostgreSQL settings
@@ -47,8 +46,9 @@ type Options struct {
 // stays in effect.
 type Config struct {
 	component.Env
-	store   *dcsstate.Store
-	options Options
+	store        *dcsstate.Store
+	options      Options
+	capabilities postgres.Capabilities // of the controller; a setting that needs a missing one is reported
 
 	dynconfig.Dynamic
 	Settings       postgres.Settings
@@ -78,11 +78,12 @@ type Config struct {
 }
 
 // New returns the configuration that applies until the DCS is read: the local settings and bootstrap.dcs.
-func New(env component.Env, store *dcsstate.Store, options Options) *Config {
+func New(env component.Env, store *dcsstate.Store, options Options, capabilities postgres.Capabilities) *Config {
 	return &Config{
 		Env:            env,
 		store:          store,
 		options:        options,
+		capabilities:   capabilities,
 		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
 		BootstrapError: describeInvalidConfig(dynconfig.ValidateChange(nil, options.Bootstrap)),
 		Settings:       pgsettings.Merge(options.Local, nil),

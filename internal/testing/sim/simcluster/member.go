@@ -71,10 +71,13 @@ func (n *Node) startAgent() {
 	}
 	a.node = ha.NewWithDeps(ha.Config{
 		Name: n.name, Scope: "demo", Site: n.site, APIURL: n.apiURL(), ConnURL: n.connURL(),
-		Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local, Roster: a.roster(), Restorer: restorer{&controller{a: a, n: n}},
+		Roster: a.roster(), Restorer: restorer{&controller{a: a, n: n}},
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
-		OnReload: func(context.Context) (settings.ReloadResult, error) {
-			return settings.ReloadResult{Tags: n.tags, Local: local}, nil
+		Options: settings.Options{
+			Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local,
+			OnReload: func(context.Context) (settings.ReloadResult, error) {
+				return settings.ReloadResult{Tags: n.tags, Local: local}, nil
+			},
 		},
 	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: hostProcesses{a},
