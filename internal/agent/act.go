@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
@@ -131,7 +132,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		n.preparer.discard()
 		return false, nil
 	case planned.WriteUpgrade:
-		return true, n.writeUpgradeRecord(ctx, a.Record)
+		return true, n.commitAndApply(ctx, ops.UpgradeTxn(a.Record))
 	case planned.CommitUpgrade:
 		return true, n.commitUpgrade(ctx, a.Record)
 	case planned.StartUpgradeJob:
@@ -141,7 +142,7 @@ func (n *Node) runAction(ctx context.Context, v policy.View, a policy.Action) (c
 		n.upgrade.CancelJob()
 		return false, nil
 	case planned.WriteRestore:
-		return true, n.writeRestoreRecord(ctx, a.Record)
+		return true, n.commitAndApply(ctx, ops.RestoreTxn(a.Record))
 	case planned.CommitRestore:
 		return true, n.commitRestore(ctx, a.Record)
 	case planned.StartRestoreJob:

@@ -257,12 +257,8 @@ func (c *Config) checkAndDefaultPaths(refuse func(string, ...any)) {
 	if c.Fence.DataDir != "" && filepath.Clean(c.Fence.DataDir) != filepath.Clean(p.DataDir) {
 		refuse("Config.Fence.DataDir %q differs from %q in Config.Postgres: omit the field", c.Fence.DataDir, p.DataDir)
 	}
-	if c.ConnURL == "" {
-		c.ConnURL = p.ConnURL
-	}
-	if c.StateDir == "" {
-		c.StateDir = p.StateDir
-	}
+	c.ConnURL = cmp.Or(c.ConnURL, p.ConnURL)
+	c.StateDir = cmp.Or(c.StateDir, p.StateDir)
 	if in, err := filepath.Rel(p.DataDir, c.StateDir); err == nil && in != ".." && !strings.HasPrefix(in, "../") {
 		refuse("invalid Config.StateDir %q: must be outside the data directory %q, which a clone replaces",
 			c.StateDir, p.DataDir)

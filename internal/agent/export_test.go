@@ -10,6 +10,8 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -100,4 +102,15 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (health.Forecast, err
 	}
 	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
 	return forecast.WhatIf(snap, statuses, lost...)
+}
+
+// View returns the input of the node's last decision, for use with functions such as policy.EvaluateCandidates. The
+// result may be retained but must not be modified.
+func (n *Node) View() policy.View {
+	all := n.report.all()
+	if len(all) == 0 {
+		return policy.View{}
+	}
+	v, _ := all[len(all)-1].View.(recording.View)
+	return policy.View(v)
 }

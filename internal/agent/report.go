@@ -329,14 +329,3 @@ func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decisio
 		CommitsWait:          n.syncRep.CommitsAreBlocked(),
 	})
 }
-
-// View returns the input of the node's last decision, for use with functions such as policy.EvaluateCandidates. The
-// result may be retained but must not be modified.
-func (n *Node) View() policy.View {
-	all := n.report.all()
-	if len(all) == 0 {
-		return policy.View{}
-	}
-	v, _ := all[len(all)-1].View.(recording.View)
-	return policy.View(v)
-}

@@ -24,11 +24,6 @@ import (
 // keepBranchTimeout limits the archiving of the last WAL in the cutover of a restore in place. Clients are waiting.
 const keepBranchTimeout = 30 * time.Second
 
-// writeRestoreRecord carries out planned.WriteRestore.
-func (n *Node) writeRestoreRecord(ctx context.Context, r cluster.Restore) error {
-	return n.commitAndApply(ctx, ops.RestoreTxn(r))
-}
-
 // commitRestore carries out planned.CommitRestore.
 //
 // Safety: the transaction is a renewal, so it is conditional on the lease record. A member with the old data has either

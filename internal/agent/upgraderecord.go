@@ -14,11 +14,6 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// writeUpgradeRecord carries out planned.WriteUpgrade.
-func (n *Node) writeUpgradeRecord(ctx context.Context, u cluster.Upgrade) error {
-	return n.commitAndApply(ctx, ops.UpgradeTxn(u))
-}
-
 // commitAndApply commits txn, and applies it to what this node knows of the DCS.
 func (n *Node) commitAndApply(ctx context.Context, txn dcs.Txn) error {
 	sent := n.host.Now()

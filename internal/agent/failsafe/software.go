@@ -1,6 +1,7 @@
 package failsafe
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -39,21 +40,7 @@ func (s *memberSoftware) observe(members []cluster.Member, renewedAt time.Durati
 // the failsafe key that are not known to run pgregent. Patroni takes its candidates from the key, which differs from
 // the list if a Patroni member was the last leader.
 func (s *memberSoftware) possiblePatroniMembers(self string, list []string, key map[string]string) []string {
-	var names []string
-	add := func(name string) {
-		if name != self && !s.runsPgregent[name] && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	for _, name := range list {
-		add(name)
-	}
-	for name := range key {
-		add(name)
-	}
-	for name := range s.runsPgregent {
-		add(name)
-	}
+	names := slices.Concat(list, slices.Collect(maps.Keys(key)), slices.Collect(maps.Keys(s.runsPgregent)))
 	slices.Sort(names)
-	return names
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == self || s.runsPgregent[name] })
 }

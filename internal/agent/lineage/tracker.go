@@ -51,6 +51,14 @@ func (p *Tracker) persist() {
 	}
 }
 
+// setAndPersist sets a field of the persistent state, and saves the state if that changes it.
+func setAndPersist[T comparable](p *Tracker, field *T, value T) {
+	if *field != value {
+		*field = value
+		p.persist()
+	}
+}
+
 // RetryFailedSave writes state.json to the state directory again if its last save failed. The HA loop calls it.
 func (p *Tracker) RetryFailedSave() {
 	if p.saveFailed {
@@ -60,10 +68,7 @@ func (p *Tracker) RetryFailedSave() {
 
 // setFollowedRemote records the remote cluster that this one follows or followed.
 func (p *Tracker) setFollowedRemote(to remoteAddress) {
-	if p.FollowedRemote != to {
-		p.FollowedRemote = to
-		p.persist()
-	}
+	setAndPersist(p, &p.FollowedRemote, to)
 }
 
 // SetWALEnd records the end of the WAL. The zero position invalidates it.
@@ -129,34 +134,22 @@ func (p *Tracker) CreatedCurrentTimeline() bool {
 
 // SetRejectClients durably records whether clients are rejected.
 func (p *Tracker) SetRejectClients(yes bool) {
-	if p.RejectClients != yes {
-		p.RejectClients = yes
-		p.persist()
-	}
+	setAndPersist(p, &p.RejectClients, yes)
 }
 
 // SetSupersededByUpgrade durably records whether the cluster has left this data behind in a major upgrade.
 func (p *Tracker) SetSupersededByUpgrade(yes bool) {
-	if p.Superseded != yes {
-		p.Superseded = yes
-		p.persist()
-	}
+	setAndPersist(p, &p.Superseded, yes)
 }
 
 // SetStandbySignalState records m, so that it survives a restart of the agent.
 func (p *Tracker) SetStandbySignalState(m StandbySignalState) {
-	if p.StandbySignalState != m {
-		p.StandbySignalState = m
-		p.persist()
-	}
+	setAndPersist(p, &p.StandbySignalState, m)
 }
 
 // ClearRestartDue records that PostgreSQL is running again.
 func (p *Tracker) ClearRestartDue() {
-	if p.RestartDue {
-		p.RestartDue = false
-		p.persist()
-	}
+	setAndPersist(p, &p.RestartDue, false)
 }
 
 // Observe updates the state from the latest observation of PostgreSQL. metadata is that of the lease record.
@@ -290,18 +283,12 @@ func (p *Tracker) IsPromotionOnlyAnnounced(id string) bool { return id != "" && 
 
 // markAheadOfPrimary records durably that the local WAL was ahead of the primary's on a timeline.
 func (p *Tracker) markAheadOfPrimary(timeline wal.Timeline) {
-	if p.AheadOfPrimaryTimeline != timeline {
-		p.AheadOfPrimaryTimeline = timeline
-		p.persist()
-	}
+	setAndPersist(p, &p.AheadOfPrimaryTimeline, timeline)
 }
 
 // markPrimaryOnRolledBackData records durably that the local server ran as primary on rolled-back data.
 func (p *Tracker) markPrimaryOnRolledBackData(timeline wal.Timeline) {
-	if p.OverwrittenTimeline != timeline {
-		p.OverwrittenTimeline = timeline
-		p.persist()
-	}
+	setAndPersist(p, &p.OverwrittenTimeline, timeline)
 }
 
 // clearRollbackMarks forgets that the local WAL was ahead of the primary's, or was written on rolled-back data, once the

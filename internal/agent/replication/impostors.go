@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -179,11 +180,7 @@ func (c *Sync) syncKeyListsImpostor(v syncrep.Votes) bool {
 func impostorProblem(name string, senders []postgres.Walsender) problem.Problem {
 	var addresses []string
 	for _, w := range senders {
-		address := w.ClientAddr
-		if address == "" {
-			address = "a local socket"
-		}
-		addresses = append(addresses, address)
+		addresses = append(addresses, cmp.Or(w.ClientAddr, "a local socket"))
 	}
 	slices.Sort(addresses)
 	return problem.Problem{

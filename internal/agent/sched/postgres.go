@@ -32,9 +32,6 @@ func missingCapabilityError(capability string) error {
 	return fmt.Errorf("%w: the PostgreSQL controller lacks the %s capability", errors.ErrUnsupported, capability)
 }
 
-// Paths returns the controller's paths. It does not block, so it does not yield.
-func (p *Postgres) Paths() postgres.Paths { return p.controller.Paths() }
-
 // Observe yields the host while it calls [postgres.Controller.Observe].
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.withFeatures(p.controller.Observe(ctx)) })
