@@ -39,7 +39,7 @@ func applyPendingStartRequest(ctx context.Context, c embedded.Config, s *embed.C
 		log.Warn("the data directory was lost; replacing this member")
 		request.Action = embedded.ActionJoin
 	}
-	log.Info("initializing the etcd member as requested", zap.String("action", string(request.Action)))
+	log.Info("initializing the etcd member", zap.String("action", string(request.Action)))
 	release := func() {}
 	switch request.Action {
 	case embedded.ActionBootstrap:
