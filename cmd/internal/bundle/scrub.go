@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
@@ -170,21 +171,14 @@ func (s *scrubber) scrubJSON(v any) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// scrubValue scrubs the strings of a decoded JSON value in place.
+// scrubValue returns a copy of a decoded JSON value with its strings scrubbed.
 func (s *scrubber) scrubValue(value any) any {
-	switch v := value.(type) {
-	case string:
-		return s.scrubText(v)
-	case []any:
-		for i := range v {
-			v[i] = s.scrubValue(v[i])
+	return pyvalue.MapLeaves(nil, value, func(_ []string, leaf any) any {
+		if text, ok := leaf.(string); ok {
+			return s.scrubText(text)
 		}
-	case map[string]any:
-		for name := range v {
-			v[name] = s.scrubValue(v[name])
-		}
-	}
-	return value
+		return leaf
+	})
 }
 
 // decodeJSON decodes one JSON value and keeps the precision of its numbers.
@@ -192,8 +186,5 @@ func decodeJSON(text []byte) (value any, err error) {
 	if !json.Valid(text) {
 		return nil, fmt.Errorf("not valid JSON (%d bytes)", len(text))
 	}
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	err = decoder.Decode(&value)
-	return value, err
+	return pyvalue.DecodeJSONUseNumber[any](text)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
@@ -77,21 +78,10 @@ func redactCredentials(value any) any {
 
 // redactAll replaces all strings and numbers in value, and keeps its structure.
 func redactAll(value any) any {
-	switch v := value.(type) {
-	case nil, bool:
-		return v
-	case map[string]any:
-		out := make(map[string]any, len(v))
-		for name, inner := range v {
-			out[name] = redactAll(inner)
+	return pyvalue.MapLeaves(nil, value, func(_ []string, leaf any) any {
+		if _, isBool := leaf.(bool); isBool || leaf == nil {
+			return leaf
 		}
-		return out
-	case []any:
-		out := make([]any, len(v))
-		for i, inner := range v {
-			out[i] = redactAll(inner)
-		}
-		return out
-	}
-	return redact.Placeholder
+		return redact.Placeholder
+	})
 }

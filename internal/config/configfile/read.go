@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/yaml11"
 )
 
@@ -23,25 +24,13 @@ func Parse(name string, b []byte) (tree map[string]any, warnings []string, err e
 	return tree, warnings, nil
 }
 
-// convertNumbers replaces each json.Number in v with an int or float64.
+// convertNumbers returns a copy of v in which each json.Number is an int or a float64, or a string if it is too large.
 func convertNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if i, err := v.Int64(); err == nil {
-			return int(i)
+	return pyvalue.MapLeaves(nil, v, func(_ []string, leaf any) any {
+		leaf = pyvalue.NativeNumber(leaf)
+		if tooLarge, ok := leaf.(json.Number); ok {
+			return tooLarge.String()
 		}
-		if f, err := v.Float64(); err == nil {
-			return f
-		}
-		return v.String()
-	case []any:
-		for i := range v {
-			v[i] = convertNumbers(v[i])
-		}
-	case map[string]any:
-		for k := range v {
-			v[k] = convertNumbers(v[k])
-		}
-	}
-	return v
+		return leaf
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
 )
 
@@ -14,28 +15,17 @@ import (
 // password, and passwords inside other strings. The result has the same structure and the same effect on failover
 // decisions as raw.
 func Redact(raw map[string]any) map[string]any {
-	redacted, _ := redactValue(nil, raw).(map[string]any)
-	return redacted
+	if raw == nil {
+		return nil
+	}
+	return redactValue(nil, raw).(map[string]any)
 }
 
 // redactValue returns a redacted copy of the value at path. List elements share the path of their list.
-func redactValue(path []string, value any) any {
+func redactValue(path []string, value any) any { return pyvalue.MapLeaves(path, value, redactScalar) }
+
+func redactScalar(path []string, value any) any {
 	switch v := value.(type) {
-	case map[string]any:
-		if v == nil {
-			return v
-		}
-		out := make(map[string]any, len(v))
-		for name, inner := range v {
-			out[name] = redactValue(append(slices.Clone(path), name), inner)
-		}
-		return out
-	case []any:
-		out := make([]any, len(v))
-		for i, inner := range v {
-			out[i] = redactValue(path, inner)
-		}
-		return out
 	case string:
 		if v != "" && (hasSecretName(path) || isCommandText(path)) {
 			return redact.Placeholder

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/service/protected"
@@ -127,9 +128,9 @@ func (m *Manifest) setSettings(s protected.Settings, config map[string]any) {
 		}
 		s.Parameters = maps.Clone(s.Parameters)
 		for name, value := range s.Parameters {
-			s.Parameters[name] = withoutSecrets(name, value).(string)
+			s.Parameters[name] = withoutSecrets([]string{name}, value).(string)
 		}
-		config = withoutSecrets("", config).(map[string]any)
+		config = pyvalue.MapLeaves(nil, config, withoutSecrets).(map[string]any)
 	}
 	m.Settings = s
 	if len(config) > 0 { // It is empty while the DCS has lost it.
@@ -137,26 +138,13 @@ func (m *Manifest) setSettings(s protected.Settings, config map[string]any) {
 	}
 }
 
-// withoutSecrets returns a copy of the value of a setting in which all passwords are replaced.
-func withoutSecrets(name string, value any) any {
-	switch v := value.(type) {
-	case map[string]any:
-		result := map[string]any{}
-		for name, element := range v {
-			result[name] = withoutSecrets(name, element)
-		}
-		return result
-	case []any:
-		result := make([]any, len(v))
-		for i, element := range v {
-			result[i] = withoutSecrets(name, element)
-		}
-		return result
-	case string:
-		value = redact.Passwords(v)
-	}
-	if redact.IsSecretName(name) {
+// withoutSecrets returns the scalar value of the setting at path with all passwords replaced.
+func withoutSecrets(path []string, value any) any {
+	if redact.IsSecretName(path[len(path)-1]) {
 		return redact.Placeholder
+	}
+	if text, ok := value.(string); ok {
+		return redact.Passwords(text)
 	}
 	return value
 }

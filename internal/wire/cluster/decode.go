@@ -310,14 +310,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 func convertJSONNumbers(m map[string]any) Tags {
 	t := Tags{}
 	for k, v := range m {
-		if n, ok := v.(json.Number); ok {
-			if i, err := n.Int64(); err == nil {
-				v = int(i)
-			} else if f, err := n.Float64(); err == nil {
-				v = f
-			}
-		}
-		t[k] = v
+		t[k] = pyvalue.NativeNumber(v)
 	}
 	return t
 }

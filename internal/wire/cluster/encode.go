@@ -48,28 +48,18 @@ func encodePatroniJSON(v any) []byte {
 // normalizeForPython converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become
 // strings, floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become
 // null.
-func normalizeForPython(v any) any {
+func normalizeForPython(v any) any { return pyvalue.MapLeaves(nil, v, normalizeLeaf) }
+
+func normalizeLeaf(_ []string, v any) any {
 	switch v := v.(type) {
 	case Tags:
 		return normalizeForPython(map[string]any(v))
-	case map[string]any:
-		m := make(map[string]any, len(v))
-		for k, e := range v {
-			m[k] = normalizeForPython(e)
-		}
-		return m
 	case map[any]any:
 		m := make(map[string]any, len(v))
 		for k, e := range v {
 			m[pythonJSONKey(k)] = normalizeForPython(e)
 		}
 		return m
-	case []any:
-		list := make([]any, len(v))
-		for i, e := range v {
-			list[i] = normalizeForPython(e)
-		}
-		return list
 	case float64:
 		return normalizeForPython(json.Number(pyvalue.FormatFloat(v)))
 	case json.Number:
