@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // stopTimeout is how long etcd may take to hand over the raft leadership and exit, before it is killed.
@@ -70,14 +72,14 @@ func StopServer(ctx context.Context, c Config) error {
 	if p == nil {
 		return nil
 	}
-	defer p.close()
+	defer p.Close()
 	return p.stop(ctx)
 }
 
 // process is a handle to a server, which need not be a child of this process.
 type process struct {
+	*osproc.Process
 	pid    int
-	pidfd  *os.File
 	exited chan struct{} // closed when the process has exited or the handle is closed
 }
 
@@ -92,50 +94,29 @@ func findProcess(c Config) *process {
 		return nil
 	}
 	if ServerPID(c) != pid { // it exited meanwhile, and the PID may have been reused
-		p.close()
+		p.Close()
 		return nil
 	}
 	return p
 }
 
 func openProcess(pid int) (*process, error) {
-	fd, err := unix.PidfdOpen(pid, 0)
+	handle, err := osproc.OpenProcess(pid)
 	if err != nil {
 		return nil, fmt.Errorf("open process %d: %w", pid, err)
 	}
-	_ = unix.SetNonblock(fd, true) // makes the runtime poll the descriptor
-	p := &process{pid: pid, pidfd: os.NewFile(uintptr(fd), "pidfd"), exited: make(chan struct{})}
-	conn, err := p.pidfd.SyscallConn()
-	if err != nil {
-		p.close()
-		return nil, err
-	}
+	p := &process{Process: handle, pid: pid, exited: make(chan struct{})}
 	go func() {
 		defer close(p.exited)
-		_ = conn.Read(func(fd uintptr) bool { // fails only when the handle is closed
-			for {
-				n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-				if !errors.Is(err, unix.EINTR) {
-					return n > 0
-				}
-			}
-		})
+		_ = p.Wait() // fails only when the handle is closed
 	}()
 	return p, nil
-}
-
-func (p *process) close() { _ = p.pidfd.Close() }
-
-func (p *process) signal(sig unix.Signal) {
-	if conn, err := p.pidfd.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { _ = unix.PidfdSendSignal(int(fd), sig, nil, 0) }) // it may have exited
-	}
 }
 
 // stop terminates the process, and kills it after stopTimeout.
 func (p *process) stop(ctx context.Context) error {
 	for _, sig := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		p.signal(sig)
+		_ = p.Signal(sig) // it may have exited
 		select {
 		case <-p.exited:
 			return nil

@@ -171,7 +171,7 @@ func (s *Supervisor) superviseUntilExit(ctx context.Context) error {
 			return err
 		}
 	}
-	defer p.close()
+	defer p.Close()
 	tick := time.NewTicker(superviseInterval)
 	defer tick.Stop()
 	for {
@@ -201,7 +201,7 @@ func (s *Supervisor) adopt(ctx context.Context) (*process, error) {
 		s.log.Info("adopted the running embedded etcd", "pid", p.pid)
 		return p, nil
 	}
-	defer p.close()
+	defer p.Close()
 	s.log.Info("restarting the embedded etcd because its configuration has changed", "pid", p.pid)
 	return nil, p.stop(ctx)
 }
@@ -237,10 +237,8 @@ func (s *Supervisor) start() (*process, error) {
 	}
 	// Until the server has taken its lock, StopServer would not find it.
 	for deadline := time.Now().Add(stopTimeout); ServerPID(s.config) == 0 && time.Now().Before(deadline); {
-		select {
-		case <-p.exited:
-			return p, nil
-		case <-time.After(10 * time.Millisecond):
+		if osproc.ClosedWithin(p.exited, 10*time.Millisecond) {
+			break
 		}
 	}
 	return p, nil

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -186,7 +187,7 @@ func (r *Runner) invokeCallback(ctx context.Context, w *worker, e callbacks.Even
 	returned := make(chan struct{})
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() {
-		if !closedWithin(returned, stallThreshold) {
+		if !osproc.ClosedWithin(returned, stallThreshold) {
 			log.Error("callback ignores cancellation; it receives no events until it returns")
 		}
 	})()
@@ -266,9 +267,9 @@ func (r *Runner) Close(grace time.Duration) {
 	r.mu.Unlock()
 	done := make(chan struct{})
 	go func() { r.runningCalls.Wait(); close(done) }()
-	if !closedWithin(done, grace) {
+	if !osproc.ClosedWithin(done, grace) {
 		r.abortCalls()
-		if !closedWithin(done, closeGrace) {
+		if !osproc.ClosedWithin(done, closeGrace) {
 			r.logAbandonedCallbacks()
 		}
 	}
@@ -285,18 +286,6 @@ func (r *Runner) logAbandonedCallbacks() {
 		if w.callRunning {
 			r.log.Error("abandoning a callback that ignores cancellation", "callback", w.Name)
 		}
-	}
-}
-
-// closedWithin reports whether done is closed within d.
-func closedWithin(done <-chan struct{}, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-done:
-		return true
-	case <-t.C:
-		return false
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -162,10 +163,8 @@ func tryServers(ctx context.Context, servers []string, f func(server string) err
 		if !errors.Is(err, errBusy) || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, busyBackoff) != nil {
 			return err
-		case <-time.After(busyBackoff):
 		}
 	}
 }

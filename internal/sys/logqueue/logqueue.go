@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 const (
@@ -42,7 +44,7 @@ func Flush(l *slog.Logger, timeout time.Duration) {
 	last := h.queue.newestWritten
 	h.queue.mu.Unlock()
 	if last != nil {
-		closedWithin(last, timeout)
+		osproc.ClosedWithin(last, timeout)
 	}
 }
 
@@ -76,7 +78,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 // Handle implements slog.Handler. It never returns an error.
 func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	l := entry{context.WithoutCancel(ctx), h.Handler, r.Clone(), make(chan struct{})}
-	if h.queue.add(l) && !closedWithin(l.written, writeTimeout) {
+	if h.queue.add(l) && !osproc.ClosedWithin(l.written, writeTimeout) {
 		h.queue.markSlow()
 	}
 	return nil
@@ -168,16 +170,4 @@ func (l entry) write() (ok bool) {
 	defer func() { _ = recover() }()
 	_ = l.handler.Handle(l.ctx, l.record)
 	return true
-}
-
-// closedWithin reports whether done is closed within d.
-func closedWithin(done <-chan struct{}, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-done:
-		return true
-	case <-t.C:
-		return false
-	}
 }

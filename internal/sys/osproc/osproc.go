@@ -45,6 +45,16 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// ClosedWithin waits up to d for done to be closed, and reports whether it was.
+func ClosedWithin(done <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-done:
+		return true
+	case <-time.After(d):
+		return false
+	}
+}
+
 // BootID returns a value that changes when the machine boots, or "" if the system provides none.
 func BootID() string {
 	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")

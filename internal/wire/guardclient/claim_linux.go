@@ -51,10 +51,8 @@ func lockDataDirForAgent(ctx context.Context, dataDir string) (release func(), e
 				"stop that agent, or give each member its own data directory",
 				guardapi.ErrInUse, dataDir, holder)
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, 10*time.Millisecond) != nil {
 			return nil, ctx.Err()
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

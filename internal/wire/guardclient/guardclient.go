@@ -154,16 +154,12 @@ func withoutSecrets(environ []string) []string {
 func waitForGuard(ctx context.Context, dir string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
 	for {
 		conn, err := dialGuard(dir)
 		if err == nil {
 			return conn, nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, 5*time.Millisecond) != nil {
 			return nil, errors.Join(err, ctx.Err())
 		}
 	}
