@@ -91,6 +91,16 @@ func DialURLs(ctx context.Context, c Config, urls []string) (*Client, error) {
 	return first, nil
 }
 
+// CheckQuorum returns nil if a member at one of the client URLs serves a linearizable read, and otherwise the error of
+// DialURLs.
+func CheckQuorum(ctx context.Context, c Config, urls []string) error {
+	client, err := DialURLs(ctx, c, urls)
+	if err == nil {
+		_ = client.Close()
+	}
+	return err
+}
+
 func dialVoter(ctx context.Context, c Config, url string) (*Client, error) {
 	client, err := newClient(c, url)
 	if err != nil {

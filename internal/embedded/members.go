@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -46,6 +47,9 @@ type Member struct {
 	// RaftIndex is the index of the last entry that the member knows to be committed.
 	RaftIndex uint64 `json:"-"`
 }
+
+// DisplayName returns the name by which operators refer to the member. One that has never started has only a URL.
+func (m *Member) DisplayName() string { return cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")) }
 
 // Members is a list of members, sorted by name.
 type Members []Member

@@ -80,10 +80,5 @@ func AwaitServing(ctx context.Context, c Config) {
 func servesLocally(ctx context.Context, c Config) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	client, err := dialVoter(ctx, c, c.ClientURL())
-	if err != nil {
-		return false
-	}
-	_ = client.Close()
-	return true
+	return CheckQuorum(ctx, c, []string{c.ClientURL()}) == nil
 }

@@ -136,11 +136,9 @@ const lostLogPanic = "Was the raft log corrupted, truncated, or lost?"
 // acknowledged entries, so every start would otherwise panic. If the other members have no quorum, a join is impossible
 // and the data is kept: the raft leader then steps down, and the next one sends the missing entries.
 func (s *Supervisor) replaceRolledBackMember(ctx context.Context) {
-	others, err := DialURLs(ctx, s.config, OtherClientURLs(s.config))
-	if err != nil {
+	if CheckQuorum(ctx, s.config, OtherClientURLs(s.config)) != nil {
 		return
 	}
-	_ = others.Close()
 	if err := WriteStartRequest(s.config, StartRequest{Action: ActionJoin}); err != nil {
 		s.reportFailure(err)
 		return

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 )
 
@@ -57,10 +58,10 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) err
 			return err
 		}
 		if o.isDryRun {
-			a.printDryRunSteps(plan.Plan)
+			a.printDryRunSteps(admin.Plan{Steps: plan.Steps})
 			return nil
 		}
-		if plan.BeginsMove {
+		if plan.CopiesKeys {
 			question := fmt.Sprintf("Are you sure you want to move cluster %s to another DCS? There is no automatic "+
 				"failover until all members have moved and you run pgregent resume.", m.Cluster())
 			if err := a.confirmOrAbort(question, "Aborted move"); err != nil {

@@ -30,7 +30,7 @@ func (a *app) memberListCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		membership, err := m.Membership(c.Context())
+		members, err := m.Membership(c.Context())
 		if errors.Is(err, embeddeddcs.ErrExternalDCS) {
 			return fmt.Errorf("%w; use pgregent list", err)
 		}
@@ -38,14 +38,17 @@ func (a *app) memberListCommand() *cobra.Command {
 			return err
 		}
 		t := table{columns: []string{"Member", "Address", "Kind", "Vote", "State"}}
-		for _, member := range membership.Members {
+		voters, healthyVoters := len(members.Voters()), 0
+		for _, member := range members {
 			t.rows = append(t.rows, etcdMemberRow(member))
+			if member.Healthy && !member.Learner {
+				healthyVoters++
+			}
 		}
 		if err := t.print(a.Out, format, "\t"); err != nil || format != "pretty" {
 			return err
 		}
-		a.printLine(" %d of %d voters are healthy; the DCS needs %d", membership.HealthyVoters, membership.Voters,
-			membership.Quorum)
+		a.printLine(" %d of %d voters are healthy; the DCS needs %d", healthyVoters, voters, voters/2+1)
 		return nil
 	}
 	return c
@@ -67,7 +70,8 @@ func etcdMemberRow(m embeddeddcs.EtcdMember) []any {
 	case m.RaftLeader:
 		state = "healthy, raft leader"
 	}
-	return []any{m.Name, strings.Join(m.Addresses, ","), kind, vote, state}
+	addresses := strings.ReplaceAll(strings.Join(m.ClientURLs, ","), "https://", "")
+	return []any{m.DisplayName(), addresses, kind, vote, state}
 }
 
 func (a *app) memberRejoinCommand() *cobra.Command {

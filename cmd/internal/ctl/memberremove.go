@@ -41,7 +41,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 	remove := client.RemoveMember
 	planRemoval := func(ctx context.Context, name string, o admin.RemoveMemberOptions) (embeddeddcs.RemoveMemberPlan, error) {
 		plan, err := client.PlanRemoveMember(ctx, name, o)
-		return embeddeddcs.RemoveMemberPlan{Plan: plan, Slot: true}, err
+		return embeddeddcs.RemoveMemberPlan{Steps: plan.Steps, Slot: true}, err
 	}
 	// If the configuration is not that of a member of the embedded DCS, the client refuses a cluster that has one.
 	if local, err := a.openConfiguredMember(); err == nil && local.DCSAddress() != "" && local.Cluster() == client.Name() {
@@ -55,7 +55,7 @@ func (a *app) removeMember(ctx context.Context, client *admin.Client, name strin
 			return err
 		}
 		if o.isDryRun {
-			a.printDryRunSteps(plan.Plan)
+			a.printDryRunSteps(admin.Plan{Steps: plan.Steps})
 			return nil
 		}
 		for _, question := range removalConfirmationPrompts(plan, name, client.Name()) {

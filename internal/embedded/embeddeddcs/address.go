@@ -27,43 +27,36 @@ var hostName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]*$`)
 //
 // The certificate is issued first and remains valid for both hosts, so the member can start after an interruption.
 func (m *Member) SetAddress(ctx context.Context, host string) (previous string, err error) {
-	previous, changed, err := m.prepareAddressChange(ctx, host)
-	if err != nil || previous == host {
-		return previous, err
+	if err := m.checkStopped(ctx); err != nil {
+		return "", err
 	}
+	switch {
+	case m.file.IsWitness():
+		return "", newError(admin.ErrRejected, "a witness cannot issue itself a certificate; remove it with pgregent "+
+			"member remove, and join again")
+	case m.file.PKI.Dir == "":
+		return "", newError(ErrNoPKI, "the member has no pki section; change the addresses in its configuration file, "+
+			"and replace its certificates")
+	case net.ParseIP(host) == nil && !hostName.MatchString(host):
+		return "", newError(admin.ErrInvalid, "%q is not an IP address or a host name; give it without a port", host)
+	}
+	if previous, _, err = net.SplitHostPort(m.file.APIAddress); err != nil || previous == host {
+		return previous, withErrorClass(admin.ErrInvalid, err)
+	}
+	text, err := os.ReadFile(m.path)
+	if err != nil {
+		return "", withErrorClass(admin.ErrInvalid, err)
+	}
+	changed, err := replaceHost(text, previous, host)
+	if err != nil {
+		return "", newError(admin.ErrInvalid, "change the address in %s: %w", m.path, err)
+	}
+
 	err = fileowner.RunAsOwner(m.file.PKI.Dir, func() error { return m.reissueCertificate(append(m.configuredHosts(), host)) })
 	if err == nil {
 		err = fileowner.ReplaceWithBackup(m.path, m.path+".old", changed)
 	}
 	return previous, withErrorClass(admin.ErrFailed, err)
-}
-
-// prepareAddressChange returns the member's current host and, unless that is host, the new text of its configuration file.
-func (m *Member) prepareAddressChange(ctx context.Context, host string) (previous string, changed []byte, err error) {
-	if err := m.checkStopped(ctx); err != nil {
-		return "", nil, err
-	}
-	switch {
-	case m.file.IsWitness():
-		return "", nil, newError(admin.ErrRejected, "a witness cannot issue itself a certificate; remove it with pgregent "+
-			"member remove, and join again")
-	case m.file.PKI.Dir == "":
-		return "", nil, newError(ErrNoPKI, "the member has no pki section; change the addresses in its configuration file, "+
-			"and replace its certificates")
-	case net.ParseIP(host) == nil && !hostName.MatchString(host):
-		return "", nil, newError(admin.ErrInvalid, "%q is not an IP address or a host name; give it without a port", host)
-	}
-	if previous, _, err = net.SplitHostPort(m.file.APIAddress); err != nil || previous == host {
-		return previous, nil, withErrorClass(admin.ErrInvalid, err)
-	}
-	text, err := os.ReadFile(m.path)
-	if err != nil {
-		return "", nil, withErrorClass(admin.ErrInvalid, err)
-	}
-	if changed, err = replaceHost(text, previous, host); err != nil {
-		return "", nil, newError(admin.ErrInvalid, "change the address in %s: %w", m.path, err)
-	}
-	return previous, changed, nil
 }
 
 // replaceHost replaces a host in the listen and connect_address settings of a configuration file. It edits the text, so

@@ -26,23 +26,14 @@ type MoveOptions struct {
 	Progress admin.ProgressFunc
 }
 
-// MovePlan is the plan of [Member.Move].
-type MovePlan struct {
-	admin.Plan
-	// BeginsMove reports whether the member is the leader, whose move pauses the cluster and copies its keys. There is no
-	// automatic failover from then until all members have moved and the cluster is resumed.
-	BeginsMove bool
-}
-
 // PlanMove returns the plan of [Member.Move].
-func (m *Member) PlanMove(ctx context.Context, o MoveOptions) (MovePlan, error) {
+func (m *Member) PlanMove(ctx context.Context, o MoveOptions) (ops.MovePlan, error) {
 	move, machine, err := m.newMove(o)
 	if err != nil {
-		return MovePlan{}, err
+		return ops.MovePlan{}, err
 	}
 	defer machine.close()
-	plan, err := move.Plan(ctx)
-	return MovePlan{Plan: admin.Plan{Steps: plan.Steps}, BeginsMove: plan.CopiesKeys}, err
+	return move.Plan(ctx)
 }
 
 // Move moves the member to another DCS while PostgreSQL keeps running. One of the two may be embedded. Move the leader

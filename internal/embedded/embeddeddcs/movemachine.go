@@ -36,12 +36,10 @@ func (m *movingMachine) WithNewEtcd(ctx context.Context, f func() error) error {
 	return embedded.WithNewEtcd(ctx, e, func() error {
 		// The member must be able to write with its own certificate, which etcd admits shortly after its start.
 		err := ops.Retry(ctx, ops.SystemHost{}, ops.EtcdRestartTimeout, func() error {
-			client, err := embedded.Dial(ctx, e)
-			if err != nil {
+			if err := embedded.CheckQuorum(ctx, e, embedded.Endpoints(e)); err != nil {
 				return err
 			}
-			_ = client.Close()
-			_, err = ops.Read(ctx, m.destination)
+			_, err := ops.Read(ctx, m.destination)
 			return err
 		})
 		if err != nil {

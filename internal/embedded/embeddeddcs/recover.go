@@ -84,11 +84,8 @@ func (m *Member) checkCanRecoverDCS() error {
 
 // HasQuorum implements ops.SurvivingMachine.
 func (l localEtcd) HasQuorum(ctx context.Context) bool {
-	client, err := embedded.Dial(ctx, *l.member.etcd)
-	if err == nil {
-		_ = client.Close()
-	}
-	return err == nil
+	e := *l.member.etcd
+	return embedded.CheckQuorum(ctx, e, embedded.Endpoints(e)) == nil
 }
 
 // LastKnownKeys implements ops.SurvivingMachine.

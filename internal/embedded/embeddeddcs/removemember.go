@@ -13,16 +13,8 @@ import (
 	"github.com/pgregent/pgregent/internal/security/join"
 )
 
-// RemoveMemberPlan is the plan of [Member.RemoveMember].
-type RemoveMemberPlan struct {
-	admin.Plan
-	// Vote reports whether the member is in the embedded DCS, as a voter or a learner.
-	Vote bool
-	// Admission reports whether it is not, but is admitted to join it.
-	Admission bool
-	// Slot reports whether the cluster retains a replication slot for it, or will once it has stopped.
-	Slot bool
-}
+// RemoveMemberPlan is the plan of [Member.RemoveMember]. The command line does not import package ops.
+type RemoveMemberPlan = ops.RemovalPlan
 
 // PlanRemoveMember returns the plan of [Member.RemoveMember]. If an earlier removal has just taken the member's vote, it
 // waits for up to twice the ttl until the member has stopped.
@@ -32,8 +24,7 @@ func (m *Member) PlanRemoveMember(ctx context.Context, name string, o admin.Remo
 		return RemoveMemberPlan{}, err
 	}
 	defer c.close()
-	plan, err := removal.Plan(ctx)
-	return RemoveMemberPlan{Plan: admin.Plan{Steps: plan.Steps}, Vote: plan.Vote, Admission: plan.Admission, Slot: plan.Slot}, err
+	return removal.Plan(ctx)
 }
 
 // RemoveMember removes the named member or witness from the embedded DCS, and then drops its replication slot like

@@ -62,7 +62,7 @@ func (m *Member) inspectTLSServers(ctx context.Context, state ops.State) (server
 		}
 		for _, peer := range members {
 			if !peer.Healthy {
-				return nil, fmt.Errorf("%s is not healthy; start it or remove it (see pgregent member list)", etcdMemberName(peer))
+				return nil, fmt.Errorf("%s is not healthy; start it or remove it (see pgregent member list)", peer.DisplayName())
 			}
 			servers = append(servers, tlsServer{member: peer.Name, service: join.EtcdClient, url: peer.ClientURLs[0]})
 		}

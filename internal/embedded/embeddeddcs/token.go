@@ -13,7 +13,6 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/security/join"
-	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // TokenOptions holds the options of [Member.CreateToken].
@@ -32,7 +31,23 @@ type TokenOptions struct {
 // Any number of machines can join with a join token until it expires or [admin.Client.RevokeToken] revokes it. Whoever joins
 // gets full access to the cluster, so the token is a secret. It cannot be retrieved again.
 func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token string, err error) {
-	ca, c, err := m.prepareTokenCreation(ctx, o)
+	switch {
+	case o.TTL != 0 && o.TTL < time.Second:
+		return "", "", newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)
+	case o.Proxy && o.WitnessOnly:
+		return "", "", newError(admin.ErrInvalid, "TokenOptions.Proxy and WitnessOnly exclude each other")
+	case m.file.PKI.Dir == "":
+		return "", "", ErrNoPKI
+	}
+	ca, err := m.pkiDir().LoadAuthority()
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("this machine does not have the key of the certificate authority (%w); run this command on a "+
+			"data member", err)
+	}
+	if err != nil {
+		return "", "", withErrorClass(admin.ErrRejected, err)
+	}
+	c, err := m.connect(ctx)
 	if err != nil {
 		return "", "", err
 	}
@@ -49,26 +64,4 @@ func (m *Member) CreateToken(ctx context.Context, o TokenOptions) (id, token str
 		return "", "", withErrorClass(ops.ClassifyWriteError(err), err)
 	}
 	return created.ID, created.Encode(), nil
-}
-
-// prepareTokenCreation checks the options, loads the CA and connects to the DCS.
-func (m *Member) prepareTokenCreation(ctx context.Context, o TokenOptions) (*pki.Authority, *clusterConnection, error) {
-	switch {
-	case o.TTL != 0 && o.TTL < time.Second:
-		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.TTL is %v, expected at least 1s", o.TTL)
-	case o.Proxy && o.WitnessOnly:
-		return nil, nil, newError(admin.ErrInvalid, "TokenOptions.Proxy and WitnessOnly exclude each other")
-	case m.file.PKI.Dir == "":
-		return nil, nil, ErrNoPKI
-	}
-	ca, err := m.pkiDir().LoadAuthority()
-	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("this machine does not have the key of the certificate authority (%w); run this command on a "+
-			"data member", err)
-	}
-	if err != nil {
-		return nil, nil, withErrorClass(admin.ErrRejected, err)
-	}
-	c, err := m.connect(ctx)
-	return ca, c, err
 }
