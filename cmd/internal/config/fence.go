@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
@@ -93,4 +94,4 @@ func buildWatchdog(r *configfile.Reader) fence.Watchdog {
 }
 
 // lowercaseScalarText returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
-func lowercaseScalarText(v any) string { return strings.ToLower(configfile.ScalarText(v)) }
+func lowercaseScalarText(v any) string { return strings.ToLower(dynconfig.ScalarText(v)) }

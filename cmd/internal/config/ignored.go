@@ -85,7 +85,7 @@ func checkParameters(r *configfile.Reader) {
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
 				r.Warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
-			if held, ok := pgsettings.ForcedParameter(name); ok && configfile.ScalarText(parameters[name]) != held.Value {
+			if held, ok := pgsettings.ForcedParameter(name); ok && dynconfig.ScalarText(parameters[name]) != held.Value {
 				r.Warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks/vip"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
 )
 
 // unsupportedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
@@ -42,7 +43,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	}
 	settings := map[string]string{}
 	for name, value := range tree {
-		settings[strings.ToLower(name)] = configfile.ScalarText(value)
+		settings[strings.ToLower(name)] = dynconfig.ScalarText(value)
 	}
 	converted, dropped := []string{"ip", "netmask", "interface", "manager-type"}, unsupportedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {

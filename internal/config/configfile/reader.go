@@ -52,14 +52,7 @@ func (r *Reader) RequiredUnlessWitness(path string) string {
 
 // Value returns a setting as YAML has parsed it.
 func (s Section) Value(path string) any {
-	v := any(map[string]any(s))
-	for p := range strings.SplitSeq(path, ".") {
-		m, ok := v.(map[string]any)
-		if !ok {
-			return nil
-		}
-		v = m[p]
-	}
+	v, _ := dynconfig.ValueAt(s, strings.Split(path, "."))
 	return v
 }
 
@@ -134,26 +127,12 @@ func (s Section) StringMap(path string) map[string]string {
 	}
 	out := map[string]string{}
 	for k, v := range m {
-		out[k] = ScalarText(v)
+		out[k] = dynconfig.ScalarText(v)
 		if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
 			out[k] = command
 		}
 	}
 	return out
-}
-
-// ScalarText returns a scalar as a string. A boolean becomes on or off.
-func ScalarText(v any) string {
-	switch v := v.(type) {
-	case nil:
-		return ""
-	case bool:
-		if v {
-			return "on"
-		}
-		return "off"
-	}
-	return fmt.Sprint(v)
 }
 
 // Seconds reads a positive number of seconds. It returns byDefault if the setting is missing or invalid.

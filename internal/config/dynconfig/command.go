@@ -1,6 +1,7 @@
 package dynconfig
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 )
@@ -13,4 +14,18 @@ func BoolAsShellCommand(name string, v any) (command string, ok bool) {
 		return "", false
 	}
 	return strconv.FormatBool(b), true
+}
+
+// ScalarText returns a scalar as a string. A boolean becomes on or off, and null becomes empty.
+func ScalarText(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case bool:
+		if v {
+			return "on"
+		}
+		return "off"
+	}
+	return fmt.Sprint(v)
 }

@@ -30,7 +30,7 @@ func (f InvalidValue) String() string { return f.Text }
 func ReplaceInvalidValues(raw, last map[string]any) map[string]any {
 	faults, _ := validateConfig(raw)
 	for _, f := range faults {
-		value, ok := valueAt(last, f.Path)
+		value, ok := ValueAt(last, f.Path)
 		raw = withValueAt(raw, f.Path, value, ok)
 	}
 	return raw
@@ -41,14 +41,14 @@ func ReplaceInvalidValues(raw, last map[string]any) map[string]any {
 func ValidateChange(before, after map[string]any) []InvalidValue {
 	faults, _ := validateConfig(after)
 	return slices.DeleteFunc(faults, func(f InvalidValue) bool {
-		is, _ := valueAt(after, f.Path)
-		was, ok := valueAt(before, f.Path)
+		is, _ := ValueAt(after, f.Path)
+		was, ok := ValueAt(before, f.Path)
 		return ok && pyvalue.EqualAsRepr(was, is)
 	})
 }
 
-// valueAt returns the value at path and reports whether it exists.
-func valueAt(m map[string]any, path []string) (v any, ok bool) {
+// ValueAt returns the value at path and reports whether it exists.
+func ValueAt(m map[string]any, path []string) (v any, ok bool) {
 	for i, name := range path {
 		if v, ok = m[name]; !ok || i == len(path)-1 {
 			return v, ok

@@ -27,16 +27,8 @@ func Merge(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 	s.Parameters = mergeParameters(local.Parameters, configSection(dynamic, "parameters"))
 	s.HBA, s.Ident = mergeList(local.HBA, dynamic["pg_hba"]), mergeList(local.Ident, dynamic["pg_ident"])
 	if rc := configSection(dynamic, "recovery_conf"); len(rc) > 0 {
-		merged := map[string]string{}
-		for k, v := range rc {
-			if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
-				merged[k] = command
-			} else if v != nil {
-				merged[k] = formatParameterValue(v)
-			}
-		}
-		maps.Copy(merged, local.RecoveryConf)
-		s.RecoveryConf = merged
+		s.RecoveryConf = formatParameters(rc)
+		maps.Copy(s.RecoveryConf, local.RecoveryConf)
 	}
 	if _, ok := s.Parameters["wal_retrieve_retry_interval"]; !ok && s.RecoveryConf["restore_command"] == "" {
 		// PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin.
@@ -80,12 +72,8 @@ func ForStandbyCluster(s postgres.Settings, r dynconfig.StandbyCluster) postgres
 // mergeParameters merges local over dynamic, except for protected parameters.
 func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
 	merged := map[string]string{}
-	for k, v := range dynamic {
-		if command, ok := dynconfig.BoolAsShellCommand(k, v); ok {
-			merged[strings.ToLower(k)] = command
-		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
-			merged[strings.ToLower(k)] = formatParameterValue(v)
-		}
+	for k, v := range formatParameters(dynamic) {
+		merged[strings.ToLower(k)] = v
 	}
 	own := map[string]string{}
 	for k, v := range local {
@@ -174,18 +162,22 @@ func toStringList(v any) []string {
 
 // formatParameterValue formats a value for postgresql.conf.
 func formatParameterValue(v any) string {
-	switch v := v.(type) {
-	case bool:
-		if v {
-			return "on"
-		}
-		return "off"
-	case float64:
-		if v == float64(int64(v)) {
-			return fmt.Sprint(int64(v))
-		}
-	case nil:
-		return ""
+	if f, isFloat := v.(float64); isFloat && f == float64(int64(f)) {
+		return fmt.Sprint(int64(f)) // without an exponent
 	}
-	return fmt.Sprint(v)
+	return dynconfig.ScalarText(v)
+}
+
+// formatParameters formats a mapping of parameters for postgresql.conf. A null means unset, because an empty value would keep
+// PostgreSQL from starting.
+func formatParameters(section map[string]any) map[string]string {
+	formatted := map[string]string{}
+	for name, v := range section {
+		if command, ok := dynconfig.BoolAsShellCommand(name, v); ok {
+			formatted[name] = command
+		} else if v != nil {
+			formatted[name] = formatParameterValue(v)
+		}
+	}
+	return formatted
 }

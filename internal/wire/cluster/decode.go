@@ -66,6 +66,33 @@ func asLSN(v any) wal.LSN {
 	return 0
 }
 
+// asStrings converts the elements of a JSON array. It returns nil for any other value.
+func asStrings[S ~string](v any) (texts []S) {
+	list, _ := v.([]any)
+	for _, element := range list {
+		texts = append(texts, S(asString(element)))
+	}
+	return texts
+}
+
+// asStringMap converts the values of a JSON object. The result is not nil.
+func asStringMap(object map[string]any) map[string]string {
+	texts := make(map[string]string, len(object))
+	for name, v := range object {
+		texts[name] = asString(v)
+	}
+	return texts
+}
+
+// asRecord converts a JSON object to a struct with JSON tags. It returns the zero value if v is malformed.
+func asRecord[R any](v any) R {
+	var r, empty R
+	if v == nil || json.Unmarshal(encodePatroniJSON(v), &r) != nil {
+		return empty
+	}
+	return r
+}
+
 func decodeConfig(k Key, value []byte) Config {
 	m := k.decodeObject(KeyConfig, value)
 	return Config{Key: k, Raw: m, Dynamic: dynconfig.Parse(m)}
@@ -209,11 +236,7 @@ func decodeHistory(k Key, value []byte) History {
 
 func decodeFailsafe(k Key, value []byte) Failsafe {
 	m := k.decodeObject(KeyFailsafe, value)
-	f := Failsafe{Key: k, Members: map[string]string{}}
-	for name, v := range m {
-		f.Members[name] = asString(v)
-	}
-	return f
+	return Failsafe{Key: k, Members: asStringMap(m)}
 }
 
 func decodeMember(k Key, name string, value []byte) Member {
@@ -241,26 +264,15 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.DiskFailed = o["disk_failed"] == true
 	m.Preparing = asString(o["preparing"])
 	m.Recovering = o["recovering"] == true
-	m.Upgrade = decodeMemberUpgrade(o["upgrade"])
-	m.Restore = decodeMemberRestore(o["restore"])
+	m.Upgrade = asRecord[MemberUpgrade](o["upgrade"])
+	m.Restore = asRecord[MemberRestore](o["restore"])
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(asLSN(o["ahead_of_epoch"]))
 	m.LastPromotion, m.SeenDiscarded = asString(o["last_promotion"]), asString(o["seen_discarded"])
-	if all, ok := o["problems"].([]any); ok {
-		for _, p := range all {
-			m.Problems = append(m.Problems, asString(p))
-		}
-	}
-	if all, ok := o["problem_codes"].([]any); ok {
-		for _, code := range all {
-			m.ProblemCodes = append(m.ProblemCodes, problem.Code(asString(code)))
-		}
-	}
+	m.Problems = asStrings[string](o["problems"])
+	m.ProblemCodes = asStrings[problem.Code](o["problem_codes"])
 	if all, ok := o["unreachable"].(map[string]any); ok {
-		m.Unreachable = make(map[string]string, len(all))
-		for member, why := range all {
-			m.Unreachable[member] = asString(why)
-		}
+		m.Unreachable = asStringMap(all)
 	}
 	if out, ok := o["remote"].(map[string]any); ok {
 		m.Remote.End, _ = wal.ParseLSN(asString(out["end"]))

@@ -68,11 +68,6 @@ func (o Operation) Failure() string { return strings.Join(o.Errors, "; ") }
 
 func (o *Operation) operation() *Operation { return o }
 
-// Operations returns the latest operation of each kind that has a readable record.
-func (c Cluster) Operations() []Operation {
-	return slices.DeleteFunc(c.operationRecords(), func(o Operation) bool { return o.State == "" })
-}
-
 // CheckOperationFormats returns an error that wraps versioned.ErrUnsupported if another release has written the record of
 // an operation in a format that this one cannot read. That operation may be in progress.
 func (c Cluster) CheckOperationFormats() error {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 
@@ -91,12 +90,4 @@ func (c Cluster) RestoreStateOf(m Member) MemberRestoreState {
 		return ""
 	}
 	return m.Restore.State
-}
-
-// decodeMemberRestore converts the decoded field of a member key. It returns the zero value if that is malformed.
-func decodeMemberRestore(field any) (r MemberRestore) {
-	if field == nil || json.Unmarshal(encodePatroniJSON(field), &r) != nil {
-		return MemberRestore{}
-	}
-	return r
 }

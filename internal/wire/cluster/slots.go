@@ -16,9 +16,8 @@ func (c *Cluster) IsPermanentOrMemberSlot(name string) bool {
 
 // decodeSlotNames decodes a list of slots in the `status` key.
 func decodeSlotNames(v any) (names []string) {
-	list, _ := decodeEmbeddedJSON(v).([]any)
-	for _, entry := range list {
-		if name := asString(entry); name != "" {
+	for _, name := range asStrings[string](decodeEmbeddedJSON(v)) {
+		if name != "" {
 			names = append(names, name)
 		}
 	}

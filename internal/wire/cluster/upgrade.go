@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -113,12 +112,4 @@ type MemberUpgrade struct {
 	Blockers        []string      `json:"blockers,omitempty"`
 	Warnings        []string      `json:"warnings,omitempty"`
 	PredictedOutage time.Duration `json:"predicted_outage_ns,omitempty"`
-}
-
-// decodeMemberUpgrade converts the decoded field of a member key. It returns the zero value if that is malformed.
-func decodeMemberUpgrade(field any) (u MemberUpgrade) {
-	if field == nil || json.Unmarshal(encodePatroniJSON(field), &u) != nil {
-		return MemberUpgrade{}
-	}
-	return u
 }

@@ -215,7 +215,7 @@ func TestClientStats(t *testing.T) {
 		}
 	}
 	l := s.Latency
-	if l.Count() != 5 || l.Sum != 15*time.Millisecond || l.Max != 3*time.Millisecond ||
+	if countCalls(l) != 5 || l.Sum != 15*time.Millisecond || l.Max != 3*time.Millisecond ||
 		len(l.Counts) != len(l.Bounds)+1 {
 		t.Errorf("latency: %+v", l)
 	}
@@ -227,9 +227,17 @@ func TestClientStats(t *testing.T) {
 			break
 		}
 	}
-	if n := c.Stats().Calls[dcsclient.CallRead].Latency.Count(); n != 0 {
+	if n := countCalls(c.Stats().Calls[dcsclient.CallRead].Latency); n != 0 {
 		t.Errorf("%d reads were counted", n)
 	}
+}
+
+// countCalls returns the number of calls in a histogram.
+func countCalls(l dcsclient.Latency) (n uint64) {
+	for _, c := range l.Counts {
+		n += c
+	}
+	return n
 }
 
 // slowCommitStore takes 3 ms for each Commit.

@@ -67,15 +67,6 @@ type Latency struct {
 	Max time.Duration
 }
 
-// Count returns the number of calls in the histogram.
-func (l Latency) Count() uint64 {
-	var n uint64
-	for _, c := range l.Counts {
-		n += c
-	}
-	return n
-}
-
 const (
 	latencyBuckets   = 15                     // bounds double from firstBucketBound: 250 µs to 4.1 s
 	firstBucketBound = 250 * time.Microsecond // a DCS in the same rack responds in about 1 ms
