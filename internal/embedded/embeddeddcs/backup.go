@@ -39,9 +39,6 @@ type Backup struct {
 // Backup reads the embedded DCS, which needs a quorum, and the member's secrets. With an external DCS, it reads only the
 // secrets. The member must be a data member.
 func (m *Member) Backup(ctx context.Context) (*Backup, error) {
-	if err := m.checkIsMemberConfig(); err != nil {
-		return nil, err
-	}
 	switch {
 	case m.file.IsWitness():
 		return nil, newError(admin.ErrRejected, "a witness does not have the CA's key; take the backup on a member with PostgreSQL")

@@ -53,9 +53,6 @@ func (m *Member) identitiesToCertify(ctx context.Context, dir string) (identitie
 	if m.file.PKI.Dir == "" {
 		return nil, ErrNoPKI
 	}
-	if err := m.checkDCSNotOverridden(); err != nil {
-		return nil, err
-	}
 	if m.file.IsWitness() {
 		return nil, newError(admin.ErrRejected, "a witness must not have the CA's key; run this command on a data member")
 	}

@@ -96,9 +96,6 @@ func (m *Member) readCAChange(step CAStep, file string) (caChange, error) {
 	if i < 0 {
 		return caChange{}, newError(admin.ErrInvalid, "the step is %q, expected CATrust, CASwitch or CARetire", step)
 	}
-	if err := m.checkIsMemberConfig(); err != nil {
-		return caChange{}, err
-	}
 	if m.file.PKI.Dir == "" {
 		return caChange{}, ErrNoPKI
 	}

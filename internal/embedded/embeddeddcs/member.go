@@ -27,6 +27,10 @@ type Member struct {
 // certificates are lost. The error wraps [admin.ErrInvalid].
 //
 // o.Backends need not include [Backend]. If the member uses an external DCS, operations that read the DCS need its backend.
+//
+// Membership, CreateToken, CreateCA and the removal of a member also work with the configuration of a client. For all other
+// operations, the caller must make sure that path is the member's own file. They and CreateCA need an empty o.DCSURL, which
+// would hide the member's embedded DCS.
 func Open(path string, o admin.LoadOptions) (*Member, error) {
 	o.Backends = append(slices.Clone(o.Backends), Backend())
 	if o.Environ == nil {
@@ -63,27 +67,11 @@ func (m *Member) DCSAddress() string {
 
 func (m *Member) pkiDir() pki.Dir { return pki.Dir(m.file.PKI.Dir) }
 
-// checkIsMemberConfig returns an error unless the configuration is a member's own file. With any other, the checks for
-// a running member would pass without having looked at it.
-func (m *Member) checkIsMemberConfig() error {
-	if m.path == "" || m.file.Name == "" {
-		return newError(admin.ErrInvalid, "the configuration is not the file of a member; open one that sets name")
-	}
-	return m.checkDCSNotOverridden()
-}
-
-// checkDCSNotOverridden returns an error if the file's DCS section was replaced, which hides the member's embedded DCS.
-func (m *Member) checkDCSNotOverridden() error {
-	if m.options.DCSURL != "" {
-		return newError(admin.ErrInvalid, "this operation acts on the member's own DCS; do not set LoadOptions.DCSURL")
-	}
-	return nil
-}
-
 // checkStopped returns an error if the member's agent or its etcd is running.
 func (m *Member) checkStopped(ctx context.Context) error {
-	if err := m.checkIsMemberConfig(); err != nil {
-		return err
+	// With any other configuration, the checks below would pass without having looked at the member.
+	if isOwnFile := m.path != "" && m.file.Name != "" && m.options.DCSURL == ""; !isOwnFile {
+		return newError(admin.ErrInvalid, "the configuration is not the file of a member; open one that sets name, without a DCS URL")
 	}
 	etcdRuns := m.etcd != nil && embedded.IsServerRunning(*m.etcd)
 	if etcdRuns || m.isAgentListening(ctx) {

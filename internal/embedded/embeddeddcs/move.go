@@ -83,12 +83,6 @@ func (m *Member) newMove(o MoveOptions) (ops.DCSMove, *movingMachine, error) {
 
 // loadMoveConfigs reads the configuration files from before and after the move.
 func (m *Member) loadMoveConfigs(o MoveOptions) (*movingMachine, error) {
-	if err := m.checkIsMemberConfig(); err != nil {
-		return nil, err
-	}
-	if o.To == "" {
-		return nil, newError(admin.ErrInvalid, "MoveOptions.To is empty; set it to the member's new configuration file")
-	}
 	current, currentErr := os.ReadFile(m.path)
 	next, nextErr := os.ReadFile(o.To)
 	if err := errors.Join(currentErr, nextErr); err != nil {
@@ -152,9 +146,6 @@ func (m *Member) AbortMove(ctx context.Context) error {
 }
 
 func (m *Member) newMoveAbort() (ops.DCSMoveAbort, *clusterConnection, error) {
-	if err := m.checkIsMemberConfig(); err != nil {
-		return ops.DCSMoveAbort{}, nil, err
-	}
 	c, err := m.newConnection()
 	return ops.DCSMoveAbort{Operator: m.newOperator(nil), From: c}, c, err
 }

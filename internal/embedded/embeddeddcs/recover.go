@@ -59,9 +59,6 @@ func (m *Member) Recover(ctx context.Context, o RecoverOptions) (ops.RecoveryRes
 }
 
 func (m *Member) newRecovery(o RecoverOptions) (ops.DCSRecovery, *clusterConnection, error) {
-	if err := m.checkIsMemberConfig(); err != nil {
-		return ops.DCSRecovery{}, nil, err
-	}
 	if err := m.checkCanRecoverDCS(); err != nil {
 		return ops.DCSRecovery{}, nil, fmt.Errorf("cannot recover on %s: %w", m.Name(), err)
 	}
