@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"net/http"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // auditLine is one entry of the audit log. It contains nothing that could be a password: only the names of
@@ -42,7 +44,7 @@ func (x *exchange) writeAuditLog() {
 	if x.settings.Audit == nil {
 		return
 	}
-	line, err := marshalJSON(auditLine{
+	line, err := pyvalue.EncodeJSON(auditLine{
 		Time: x.now.UTC().Format(time.RFC3339Nano), RequestID: x.requestID, User: x.caller.name, Role: x.caller.role.String(),
 		Cert: x.caller.certCommonName,
 		From: x.req.RemoteAddr, Endpoint: what, Details: x.auditDetails, Outcome: outcome, Code: x.statusCode, Response: truncate(x.responseText),

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
 )
 
@@ -119,8 +120,8 @@ func diffConfigs(a, b map[string]any) []configDiff {
 }
 
 func sameJSON(a, b any) bool {
-	x, err := marshalJSON(a)
-	y, err2 := marshalJSON(b)
+	x, err := pyvalue.EncodeJSON(a)
+	y, err2 := pyvalue.EncodeJSON(b)
 	return err == nil && err2 == nil && string(x) == string(y)
 }
 

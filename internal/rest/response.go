@@ -1,12 +1,12 @@
 package rest
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // cachedStatus is the encoded status of one Report, shared by all health checks until the next Report.
@@ -29,7 +29,7 @@ func (a *API) encodedStatus(r *Report, now time.Time) (*cachedStatus, error) {
 	if e := a.statusCache.Load(); e != nil && e.report == r && now.Before(e.expiresAt) {
 		return e, nil
 	}
-	b, err := marshalJSON(newStatusJSON(r, now))
+	b, err := pyvalue.EncodeJSON(newStatusJSON(r, now))
 	if err != nil {
 		return nil, err
 	}
@@ -58,22 +58,11 @@ func encodingError(err error) *textResponse {
 	return &textResponse{http.StatusInternalServerError, fmt.Sprintf("failed to encode response: %v", err)}
 }
 
-// marshalJSON encodes v as JSON without HTML escaping.
-func marshalJSON(v any) ([]byte, error) {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
-		return nil, err
-	}
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
-}
-
 // writeJSON sends v as a JSON response with status 200.
 func (x *exchange) writeJSON(v any) *textResponse { return x.writeJSONWithCode(http.StatusOK, v) }
 
 func (x *exchange) writeJSONWithCode(code int, v any) *textResponse {
-	b, err := marshalJSON(v)
+	b, err := pyvalue.EncodeJSON(v)
 	if err != nil {
 		return encodingError(err)
 	}

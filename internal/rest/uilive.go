@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // Limits for the event streams of the web UI.
@@ -71,7 +72,7 @@ func (p *uiLeadershipHistory) writeJSON(to io.Writer) error {
 
 func writeJSONElements[T any](b *bufio.Writer, all []T) error {
 	for i := range all {
-		text, err := marshalJSON(&all[i])
+		text, err := pyvalue.EncodeJSON(&all[i])
 		if err != nil {
 			return err
 		}
@@ -104,7 +105,7 @@ func (v *uiStreams) currentSnapshot(ctx context.Context, n Node) *uiSnapshot {
 		v.lastSnapshot, err = v.newSnapshot(o)
 	}
 	if err != nil {
-		text, _ := marshalJSON(err.Error())
+		text, _ := pyvalue.EncodeJSON(err.Error())
 		v.lastSnapshot = &uiSnapshot{overviewEvent: formatServerSentEvent("unavailable", text), fingerprint: err.Error()}
 	}
 	v.lastSnapshot.createdAt = time.Now()
@@ -125,7 +126,7 @@ func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
 	}
 	v.history = next
 	o.Leaderships, o.Outages = nil, o.Outages[:newest]
-	now, err := marshalJSON(o)
+	now, err := pyvalue.EncodeJSON(o)
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +134,7 @@ func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
 	for i := range o.Members {
 		o.Members[i].LeaseLeft = 0
 	}
-	stable, err := marshalJSON(o)
+	stable, err := pyvalue.EncodeJSON(o)
 	return &uiSnapshot{overviewEvent: formatServerSentEvent("overview", now), history: v.history,
 		fingerprint: contentHash(stable) + v.history.contentHash}, err
 }

@@ -112,9 +112,6 @@ func sameJSONText(a, b any) bool { return jsonText(a) == jsonText(b) }
 
 // jsonText encodes a decoded JSON value on one line, with sorted keys and without HTML escapes.
 func jsonText(value any) string {
-	var b strings.Builder
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	_ = e.Encode(value) // decoded JSON can always be encoded
-	return strings.TrimSuffix(b.String(), "\n")
+	text, _ := pyvalue.EncodeJSON(value) // decoded JSON can always be encoded
+	return string(text)
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // Input is the complete input of policy.Decide, in a form that can be recorded and replayed.
@@ -128,13 +129,11 @@ const lineWidth = 110
 
 // formatJSON formats an object on one line or, if that is too long, with one entry per line.
 func formatJSON(v any, indent int) string {
-	var line bytes.Buffer
-	e := json.NewEncoder(&line)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
+	line, err := pyvalue.EncodeJSON(v)
+	if err != nil {
 		return fmt.Sprint(err) // unreachable: v was decoded from JSON
 	}
-	text := strings.TrimSpace(line.String())
+	text := string(line)
 	entries, ok := v.(map[string]any)
 	if !ok || len(text)+indent <= lineWidth || len(entries) == 0 {
 		return text

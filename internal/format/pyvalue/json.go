@@ -29,3 +29,14 @@ func ParseJSONObject(value []byte) (map[string]any, error) {
 	}
 	return m, nil
 }
+
+// EncodeJSON is like json.Marshal, but does not escape the characters that are special in HTML.
+func EncodeJSON(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+}

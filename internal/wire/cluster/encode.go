@@ -20,13 +20,10 @@ import (
 // a spurious change. Keys are sorted where Patroni's order depends on its input (tags, slots, config); readers do not
 // depend on the order.
 func encodePatroniJSON(v any) []byte {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
+	text, err := pyvalue.EncodeJSON(v)
+	if err != nil {
 		return []byte("null")
 	}
-	text := bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 	if !bytes.ContainsFunc(text, func(r rune) bool { return r >= 0x7f }) {
 		return text
 	}
