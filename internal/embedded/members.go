@@ -14,12 +14,18 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // WitnessPrefix is the prefix of the keys that mark witnesses. It is followed by the member's name, and lies outside
 // the cluster's prefix.
 const WitnessPrefix = "/pgregent-etcd/witnesses/"
+
+// IsWitness reports whether keys, the result of reading WitnessPrefix, mark the named member as a witness.
+func IsWitness(keys []*mvccpb.KeyValue, name string) bool {
+	return slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == WitnessPrefix+name })
+}
 
 // statusTimeout is how long ListMembers waits for a member before it reports it as unreachable.
 const statusTimeout = 2 * time.Second
@@ -197,14 +203,10 @@ func (c *Client) Members(ctx context.Context) (Members, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the witnesses: %w", err)
 	}
-	isWitness := map[string]bool{}
-	for _, kv := range witnesses.Kvs {
-		isWitness[string(kv.Key)] = true
-	}
 	var members Members
 	for _, m := range list.Members {
 		members = append(members, Member{ID: m.ID, ClusterID: list.Header.ClusterId, Name: m.Name,
-			ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.IsLearner, Witness: isWitness[WitnessPrefix+m.Name]})
+			ClientURLs: m.ClientURLs, PeerURLs: m.PeerURLs, Learner: m.IsLearner, Witness: IsWitness(witnesses.Kvs, m.Name)})
 	}
 	members.Sort()
 	return members, nil

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,12 +56,7 @@ func (c Config) RestoreFile() string { return filepath.Join(c.DataDir, "restore.
 // HasData reports whether the data directory contains a write-ahead log, from which etcd would restart.
 func HasData(c Config) bool {
 	entries, _ := os.ReadDir(filepath.Join(c.EtcdMemberDir(), "wal"))
-	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), ".wal") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") })
 }
 
 // PrepareBootstrap makes the next start create a new cluster with this member as its only voter. It may be repeated until

@@ -99,15 +99,11 @@ func (m *member) members(ctx context.Context) (embedded.Members, error) {
 	if err != nil {
 		return nil, err
 	}
-	isWitness := map[string]bool{}
-	for _, kv := range witnesses.Kvs {
-		isWitness[string(kv.Key)] = true
-	}
 	var members embedded.Members
 	for _, o := range m.etcd.Cluster().Members() {
 		members = append(members, embedded.Member{ID: uint64(o.ID), ClusterID: uint64(m.etcd.Cluster().ID()),
 			Name: o.Name, ClientURLs: o.ClientURLs, PeerURLs: o.PeerURLs, Learner: o.IsLearner,
-			Witness: isWitness[embedded.WitnessPrefix+o.Name]})
+			Witness: embedded.IsWitness(witnesses.Kvs, o.Name)})
 	}
 	members.Sort()
 	return members, nil

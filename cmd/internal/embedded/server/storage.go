@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -63,13 +64,7 @@ func (m *member) defragment(context.Context) error {
 }
 
 func (m *member) spaceAlarms() []*pb.AlarmMember {
-	var alarms []*pb.AlarmMember
-	for _, a := range m.etcd.Alarms() {
-		if a.Alarm == pb.AlarmType_NOSPACE {
-			alarms = append(alarms, a)
-		}
-	}
-	return alarms
+	return slices.DeleteFunc(slices.Clone(m.etcd.Alarms()), func(a *pb.AlarmMember) bool { return a.Alarm != pb.AlarmType_NOSPACE })
 }
 
 // disarmSpaceAlarm lets the cluster accept writes again once there is room. It also disarms the alarms of other
