@@ -54,7 +54,7 @@ type Node struct {
 	logLimiter      component.LogLimiter
 	stateDir        *statedir.Dir
 	disks           diskMonitor
-	tracer          *journal.OperationTracer
+	tracer          *journal.TransitionTracer
 	writeTracker    *journal.WriteTracker
 
 	// The DCS, the configuration and the local processes.
@@ -140,7 +140,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		counters:     env.Counters,
 		stateDir:     stateDir,
 		disks:        diskMonitor{host: env.Host, stateDir: stateDir, statePath: c.StateDir, write: deps.ProbeDataDisk},
-		tracer:       journal.NewOperationTracer(env.Host),
+		tracer:       journal.NewTransitionTracer(env.Host),
 		writeTracker: &journal.WriteTracker{},
 
 		serviceProblems: map[string][]problem.Problem{},

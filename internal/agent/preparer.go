@@ -21,7 +21,7 @@ type preparer struct {
 	store      *dcsstate.Store
 	config     *settings.Config
 	server     *pgserver.Server
-	tracer     *journal.OperationTracer
+	tracer     *journal.TransitionTracer
 	prober     *prober
 	pageSender *prewarm.Sender
 	isUrgent   func() bool // a handover must not wait for prewarming

@@ -117,7 +117,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
 		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
 		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
-		Operations: n.tracer.Operations, Histograms: n.tracer.Histograms,
+		Transitions: n.tracer.Transitions, Histograms: n.tracer.Histograms,
 	}
 	r.Undetermined, r.BootstrappedAt = !n.server.HasObservation(), n.report.Load().BootstrappedAt
 	r.ConfigVersion, r.ProtectedGeneration = n.appliedSettingsVersions()
@@ -224,12 +224,12 @@ func actionNames(as []policy.Action) []string {
 
 // recordDecision stores a decision record.
 func (r *report) recordDecision(q recording.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
-	ended *api.Operation) {
+	ended *api.Transition) {
 	took := r.Host.Now() - began
 	r.Counters.RecordOperation("loop_cycles_total", "loop_seconds_total", "", took, nil)
 	record := api.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
-		Outcome: failed, Duration: took, View: q.View, Operation: ended,
+		Outcome: failed, Duration: took, View: q.View, Transition: ended,
 	}
 	if q.Config != nil {
 		record.Config = *q.Config
@@ -252,7 +252,7 @@ func (r *decisionRing) add(d api.DecisionRecord) {
 		last := r.records[k-1]
 		if last.Reason == d.Reason && last.Outcome == d.Outcome &&
 			slices.Equal(withoutLoneRenewal(last.Actions), withoutLoneRenewal(d.Actions)) {
-			d.Operation = cmp.Or(d.Operation, last.Operation)
+			d.Transition = cmp.Or(d.Transition, last.Transition)
 			r.records[k-1] = d
 			return
 		}
@@ -298,7 +298,7 @@ func (r *report) reportWaitingForDCS(err error) {
 }
 
 // traceDecision passes a decision to the tracer, unless a task or preparation is running, which reports its own steps.
-func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
+func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Transition {
 	if n.tasks.Current != nil && !n.tasks.Current.hasReturned || v.Preparation.Running() {
 		return nil
 	}
@@ -311,13 +311,13 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
 }
 
 // recordEvents passes an HA cycle to the event log. ended is the operation that the decision completed, or nil.
-func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Operation) {
+func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Transition) {
 	record, _, _, _ := n.lease.Record()
 	n.eventLog.RecordCycle(ctx, journal.CycleSnapshot{
 		View:                 v,
 		Config:               policy.Config{Dynamic: n.config.Dynamic},
 		Decision:             d,
-		EndedOperation:       ended,
+		EndedTransition:      ended,
 		LeaseRecord:          record,
 		LastReplayedCommitAt: n.server.ReplayedAt,
 		ExitReason:           n.server.ExitCause(),

@@ -31,7 +31,7 @@ type tasks struct {
 	config   *settings.Config
 	server   *pgserver.Server
 	guard    *fencing.Guard
-	tracer   *journal.OperationTracer
+	tracer   *journal.TransitionTracer
 
 	Current     *task // nil if no task is running
 	LastOutcome taskOutcome

@@ -194,7 +194,7 @@ func readEndpoints() []Endpoint {
 	}, {
 		Method: "GET", Path: "/operations", ID: "getOperations", Extension: true, serve: (*API).getOperations,
 		Description: "This member's recent state changes and their phases.",
-		Result:      []Operation{},
+		Result:      []api.Transition{},
 		Codes:       StatusCodeDescriptions{200: "The state changes, oldest first."},
 	}, {
 		Method: "GET", Path: api.ProbesPath, ID: "getProbes", Role: RoleRead, Extension: true, serve: (*API).getProbes,

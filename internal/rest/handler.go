@@ -20,6 +20,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/sys/logqueue"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
@@ -315,7 +316,7 @@ func (a *API) getStatus(x *exchange) *textResponse { return a.writeStatus(x, htt
 func (a *API) getDecisions(x *exchange) *textResponse { return x.writeJSON(a.node.Decisions()) }
 
 func (a *API) getOperations(x *exchange) *textResponse {
-	return x.writeJSON(append([]Operation{}, x.report.Operations...))
+	return x.writeJSON(append([]api.Transition{}, x.report.Transitions...))
 }
 
 func (a *API) getHistory(x *exchange) *textResponse {

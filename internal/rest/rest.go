@@ -49,8 +49,6 @@ type (
 	Report              = api.Report
 	Histogram           = api.Histogram
 	DecisionRecord      = api.DecisionRecord
-	Operation           = api.Operation
-	Phase               = api.Phase
 	Status              = api.Status
 	PgregentStatus      = api.PgregentStatus
 	Fence               = api.Fence

@@ -17,6 +17,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Enabled reports whether the environment configures a collector. The exporter is configured entirely through the
@@ -49,7 +50,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 	for {
 		select {
 		case <-ctx.Done():
-			_ = emitSpans(tracer, report().Operations, last)
+			_ = emitSpans(tracer, report().Transitions, last)
 			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 			defer cancel()
 			if err := provider.Shutdown(end); err != nil {
@@ -57,14 +58,14 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 			}
 			return nil
 		case <-tick.C:
-			last = emitSpans(tracer, report().Operations, last)
+			last = emitSpans(tracer, report().Transitions, last)
 		}
 	}
 }
 
-// emitSpans creates spans for the operations that began after last and returns the start time of the newest one.
-func emitSpans(tracer trace.Tracer, operations []rest.Operation, last time.Time) time.Time {
-	for _, o := range operations {
+// emitSpans creates spans for the transitions that began after last and returns the start time of the newest one.
+func emitSpans(tracer trace.Tracer, transitions []api.Transition, last time.Time) time.Time {
+	for _, o := range transitions {
 		if !o.Began.After(last) {
 			continue
 		}

@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func TestWanted(t *testing.T) {
@@ -26,9 +28,9 @@ func TestWanted(t *testing.T) {
 	require.False(t, Enabled())
 }
 
-func failover(began time.Time) rest.Operation {
-	return rest.Operation{Kind: "failover", Began: began, Took: 90e6, Result: "leader", Epoch: 2,
-		Phases: []rest.Phase{{Name: "acquiring", Took: 10e6},
+func failover(began time.Time) api.Transition {
+	return api.Transition{Kind: "failover", Began: began, Took: 90e6, Result: "leader", Epoch: 2,
+		Phases: []events.Phase{{Name: "acquiring", Took: 10e6},
 			{Name: "promote", Took: 80e6}}}
 }
 
@@ -36,7 +38,7 @@ func failover(began time.Time) rest.Operation {
 func TestSpans(t *testing.T) {
 	began := time.Unix(1000, 0)
 	r := &rest.Report{Name: "pg1", Scope: "demo", PgregentStatus: rest.PgregentStatus{Version: "1"},
-		Operations: []rest.Operation{failover(began)}}
+		Transitions: []api.Transition{failover(began)}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	kept := tracetest.NewInMemoryExporter()
@@ -67,7 +69,7 @@ func TestCollector(t *testing.T) {
 	}))
 	defer server.Close()
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", server.URL)
-	r := &rest.Report{Name: "pg1", Operations: []rest.Operation{failover(time.Unix(1000, 0))}}
+	r := &rest.Report{Name: "pg1", Transitions: []api.Transition{failover(time.Unix(1000, 0))}}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)

@@ -63,7 +63,7 @@ type CycleSnapshot struct {
 	policy.View
 	policy.Config
 	Decision             policy.Decision
-	EndedOperation       *api.Operation
+	EndedTransition      *api.Transition
 	LeaseRecord          lease.Record  // the lease record as last read; zero if there is none
 	LastReplayedCommitAt time.Time     // commit time of the last transaction replayed here
 	ExitReason           string        // why PostgreSQL exited, according to its log
@@ -146,7 +146,7 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 		r.recordObservedLeaderChange(m)
 	}
 	r.recordDecision(m)
-	if op := m.EndedOperation; op != nil && op.Kind != "repoint" {
+	if op := m.EndedTransition; op != nil && op.Kind != "repoint" {
 		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.Operation, Reason: op.Kind,
 			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: roundedPhases(op)})
 	}
@@ -170,7 +170,7 @@ func roundSeconds(s events.Seconds) events.Seconds {
 	return events.Seconds(time.Duration(s).Round(time.Millisecond))
 }
 
-func roundedPhases(op *api.Operation) []events.Phase {
+func roundedPhases(op *api.Transition) []events.Phase {
 	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxRecordedDecisions)])
 	for i := range phases {
 		phases[i].Took = roundSeconds(phases[i].Took)

@@ -12,38 +12,38 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
-// OperationTracer splits the time between two steady states into phases, from the reasons of decisions and the steps of
+// TransitionTracer splits the time between two steady states into phases, from the reasons of decisions and the steps of
 // tasks. It affects no decision.
-type OperationTracer struct {
+type TransitionTracer struct {
 	monotonicNow func() time.Duration
 	wallNow      func() time.Time
 
 	previousSteadyReason policy.Reason // the previous steady state; empty after the agent's start
-	inOperation          bool
-	operationStartedAt   time.Duration
-	operationWallStart   time.Time
+	inTransition         bool
+	transitionStartedAt  time.Duration
+	transitionWallStart  time.Time
 	currentPhase         string
 	phaseStartedAt       time.Duration
-	phases               []api.Phase
-	seenPhases           map[string]bool // the reasons and steps seen in this operation
+	phases               []events.Phase
+	seenPhases           map[string]bool // the reasons and steps seen in this transition
 
 	// The next fields are shared with Report, so they are replaced and never modified.
-	Operations []api.Operation // the most recent operations, oldest first
-	// Histograms holds the durations of operations and phases, by metric name with labels.
+	Transitions []api.Transition // the most recent transitions, oldest first
+	// Histograms holds the durations of transitions and phases, by metric name with labels.
 	Histograms map[string]api.Histogram
 }
 
-// NewOperationTracer returns an OperationTracer that uses the host's clocks.
-func NewOperationTracer(host sched.Host) *OperationTracer {
-	return &OperationTracer{monotonicNow: host.Now, wallNow: host.Date}
+// NewTransitionTracer returns a TransitionTracer that uses the host's clocks.
+func NewTransitionTracer(host sched.Host) *TransitionTracer {
+	return &TransitionTracer{monotonicNow: host.Now, wallNow: host.Date}
 }
 
 const (
-	maxOperations = 50
-	maxPhases     = 200 // limit per operation; the rest is merged into a phase "more"
+	maxTracedTransitions = 50
+	maxPhases            = 200 // limit per transition; the rest is merged into a phase "more"
 )
 
-// isSteadyState reports whether a decision with reason r ends an operation.
+// isSteadyState reports whether a decision with reason r ends a transition.
 func isSteadyState(r policy.Reason) bool {
 	switch r {
 	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
@@ -54,9 +54,9 @@ func isSteadyState(r policy.Reason) bool {
 	return false
 }
 
-// RecordDecision records a decision made while no task is running. It returns the operation that the decision ends, or
+// RecordDecision records a decision made while no task is running. It returns the transition that the decision ends, or
 // nil.
-func (t *OperationTracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *api.Operation {
+func (t *TransitionTracer) RecordDecision(r policy.Reason, released bool, epoch uint64) *api.Transition {
 	if !isSteadyState(r) {
 		t.StartPhase(string(r))
 		if released {
@@ -64,15 +64,15 @@ func (t *OperationTracer) RecordDecision(r policy.Reason, released bool, epoch u
 		}
 		return nil
 	}
-	if !t.inOperation {
+	if !t.inTransition {
 		t.previousSteadyReason = r
 		return nil
 	}
 	t.endPhase()
-	op := api.Operation{Kind: t.operationKind(r), Began: t.operationWallStart, Took: events.Seconds(t.monotonicNow() - t.operationStartedAt), Result: string(r),
+	op := api.Transition{Kind: t.transitionKind(r), Began: t.transitionWallStart, Took: events.Seconds(t.monotonicNow() - t.transitionStartedAt), Result: string(r),
 		Epoch: epoch, Phases: t.phases}
-	t.inOperation, t.previousSteadyReason, t.phases, t.seenPhases, t.currentPhase = false, r, nil, nil, ""
-	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
+	t.inTransition, t.previousSteadyReason, t.phases, t.seenPhases, t.currentPhase = false, r, nil, nil, ""
+	t.Transitions = append(slices.Clip(t.Transitions[max(0, len(t.Transitions)+1-maxTracedTransitions):]), op)
 	before := t.Histograms
 	t.Histograms = make(map[string]api.Histogram, len(before))
 	maps.Copy(t.Histograms, before)
@@ -84,10 +84,10 @@ func (t *OperationTracer) RecordDecision(r policy.Reason, released bool, epoch u
 }
 
 // StartPhase ends the current phase and starts the named one, unless it is the same.
-func (t *OperationTracer) StartPhase(name string) {
+func (t *TransitionTracer) StartPhase(name string) {
 	now := t.monotonicNow()
-	if !t.inOperation {
-		t.inOperation, t.operationStartedAt, t.operationWallStart, t.seenPhases = true, now, t.wallNow(), map[string]bool{}
+	if !t.inTransition {
+		t.inTransition, t.transitionStartedAt, t.transitionWallStart, t.seenPhases = true, now, t.wallNow(), map[string]bool{}
 	}
 	t.seenPhases[name] = true
 	if name == t.currentPhase {
@@ -97,19 +97,19 @@ func (t *OperationTracer) StartPhase(name string) {
 	t.currentPhase, t.phaseStartedAt = name, now
 }
 
-func (t *OperationTracer) endPhase() {
+func (t *TransitionTracer) endPhase() {
 	switch {
 	case t.currentPhase == "":
 	case len(t.phases) < maxPhases:
-		t.phases = append(t.phases, api.Phase{Name: t.currentPhase, Took: events.Seconds(t.monotonicNow() - t.phaseStartedAt)})
+		t.phases = append(t.phases, events.Phase{Name: t.currentPhase, Took: events.Seconds(t.monotonicNow() - t.phaseStartedAt)})
 	default: // A long outage or a crash loop has many phases. Keep the total correct.
 		last := &t.phases[len(t.phases)-1]
 		last.Name, last.Took = "more", last.Took+events.Seconds(t.monotonicNow()-t.phaseStartedAt)
 	}
 }
 
-// operationKind classifies an operation that ends with r; see api.Operation.
-func (t *OperationTracer) operationKind(r policy.Reason) string {
+// transitionKind classifies a transition that ends with r; see api.Transition.
+func (t *TransitionTracer) transitionKind(r policy.Reason) string {
 	isLeaderReason := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
 			r == policy.ReasonFailsafe
@@ -147,7 +147,7 @@ func histogramBuckets() []float64 {
 	return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60}
 }
 
-func (t *OperationTracer) observeDuration(name string, took time.Duration) {
+func (t *TransitionTracer) observeDuration(name string, took time.Duration) {
 	h, ok := t.Histograms[name]
 	if !ok {
 		h = api.Histogram{Bounds: histogramBuckets(), Counts: make([]uint64, len(histogramBuckets())+1)}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -19,10 +18,10 @@ type traceStep struct {
 	what  string // a reason, or a step
 }
 
-func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
+func traceOf(t *testing.T, lines []traceStep, released bool) []api.Transition {
 	t.Helper()
 	var now time.Duration
-	tr := &OperationTracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
+	tr := &TransitionTracer{monotonicNow: func() time.Duration { return now }, wallNow: time.Now}
 	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, api.StepCheckpoint: true,
 		api.StepStop: true, api.StepRelease: true, api.StepObserve: true}
 	for _, l := range lines {
@@ -33,17 +32,17 @@ func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 			tr.RecordDecision(policy.Reason(l.what), released && l.what == "acquiring", 2)
 		}
 	}
-	return tr.Operations
+	return tr.Transitions
 }
 
-func ms(name string, n int) rest.Phase {
-	return rest.Phase{Name: name, Took: events.Seconds(time.Duration(n) * time.Millisecond)}
+func ms(name string, n int) events.Phase {
+	return events.Phase{Name: name, Took: events.Seconds(time.Duration(n) * time.Millisecond)}
 }
 
 func TestTrace(t *testing.T) {
 	take := []traceStep{{0, "follower"}, {1000, "no-leader"}, {5, "acquiring"}, {4, "promoting"}, {2, "promoting"},
 		{3, "promote"}, {70, api.StepObserve}, {6, "leader"}, {2000, "leader"}}
-	want := []rest.Phase{ms("no-leader", 5), ms("acquiring", 4), ms("promoting", 5), ms("promote", 70), ms("observe", 6)}
+	want := []events.Phase{ms("no-leader", 5), ms("acquiring", 4), ms("promoting", 5), ms("promote", 70), ms("observe", 6)}
 	for released, kind := range map[bool]string{true: "switchover", false: "failover"} {
 		ops := traceOf(t, take, released)
 		require.Len(t, ops, 1)
@@ -74,16 +73,16 @@ func TestTrace(t *testing.T) {
 
 // The list of operations is bounded, but the histograms count all of them.
 func TestTraceKept(t *testing.T) {
-	tr := &OperationTracer{monotonicNow: func() time.Duration { return 0 }, wallNow: time.Now}
-	for range 3 * maxOperations {
+	tr := &TransitionTracer{monotonicNow: func() time.Duration { return 0 }, wallNow: time.Now}
+	for range 3 * maxTracedTransitions {
 		tr.RecordDecision(policy.ReasonFollower, false, 0)
 		tr.RecordDecision(policy.ReasonRepointing, false, 0)
 	}
-	require.Len(t, tr.Operations, maxOperations)
+	require.Len(t, tr.Transitions, maxTracedTransitions)
 	all := tr.Histograms
 	require.Len(t, all, 2, "the operation and its phase")
 	h := all[`phase_seconds{operation="repoint",phase="repointing"}`]
-	require.EqualValues(t, 3*maxOperations-1, h.Counts[0])
+	require.EqualValues(t, 3*maxTracedTransitions-1, h.Counts[0])
 	require.Len(t, h.Counts, len(h.Bounds)+1)
 }
 
@@ -104,13 +103,13 @@ func TestTracePhasesKept(t *testing.T) {
 	require.Equal(t, ops[0].Took, sum)
 }
 
-func TestOperationJSON(t *testing.T) {
-	op := rest.Operation{Kind: "failover", Began: time.Unix(1, 0).UTC(), Took: events.Seconds(1500 * time.Millisecond),
-		Result: "leader", Phases: []rest.Phase{ms("promote", 70)}}
+func TestTransitionJSON(t *testing.T) {
+	op := api.Transition{Kind: "failover", Began: time.Unix(1, 0).UTC(), Took: events.Seconds(1500 * time.Millisecond),
+		Result: "leader", Phases: []events.Phase{ms("promote", 70)}}
 	b, err := json.Marshal(op)
 	require.NoError(t, err)
 	require.JSONEq(t, `{"kind":"failover","began":"1970-01-01T00:00:01Z","result":"leader","seconds":1.5,"phases":[{"name":"promote","seconds":0.07}]}`, string(b))
-	var back rest.Operation
+	var back api.Transition
 	require.NoError(t, json.Unmarshal(b, &back))
 	require.Equal(t, op, back)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Transitions returns a member's recent transitions between stable states, oldest first. It waits at most 10 seconds.
-func Transitions(ctx context.Context, config admin.Config, m admin.Member) (transitions []api.Operation, err error) {
+func Transitions(ctx context.Context, config admin.Config, m admin.Member) (transitions []api.Transition, err error) {
 	if m.APIURL == "" {
 		return nil, fmt.Errorf("member %s has no api_url in the DCS", m.Name)
 	}

@@ -81,8 +81,8 @@ func SelectIncident(records []Record, differences []Difference) []Record {
 		return records[max(differences[0].index-1, 0) : differences[len(differences)-1].index+1]
 	}
 	for i, r := range slices.Backward(records) {
-		if r.Operation != nil {
-			first := slices.IndexFunc(records, func(b Record) bool { return !b.At.Before(r.Operation.Began) })
+		if r.Transition != nil {
+			first := slices.IndexFunc(records, func(b Record) bool { return !b.At.Before(r.Transition.Began) })
 			return records[max(min(first, i)-1, 0) : i+1]
 		}
 	}

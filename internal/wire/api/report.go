@@ -98,8 +98,8 @@ type Report struct {
 	Bootstrapping bool
 
 	LeaseLeft time.Duration
-	// Operations holds the node's latest state transitions, oldest first.
-	Operations []Operation
+	// Transitions holds the node's latest state transitions, oldest first.
+	Transitions []Transition
 	// Counters holds counter values for /metrics, by name without the pgregent_ prefix. A name may include labels:
 	// switchovers_total{reason="request",result="done"}.
 	Counters map[string]float64
@@ -141,8 +141,8 @@ type DecisionRecord struct {
 	// configuration in the DCS.
 	View   any `json:"view,omitempty"`
 	Config any `json:"config,omitempty"`
-	// Operation is the operation that this decision completed, if any.
-	Operation *Operation `json:"operation,omitempty"`
+	// Transition is the transition that this decision completed, if any.
+	Transition *Transition `json:"operation,omitempty"`
 }
 
 // TaskCounterPrefix returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a

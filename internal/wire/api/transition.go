@@ -6,10 +6,10 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// Operation is a node's transition from one stable state to the next, divided into phases. It shows where the time of a
+// Transition is a node's passage from one stable state to the next, divided into phases. It shows where the time of a
 // failover, switchover, start or rejoin was spent, as observed by this node.
-type Operation struct {
-	// Kind classifies the completed operation:
+type Transition struct {
+	// Kind classifies the completed transition:
 	//
 	//	start       the agent started and became the leader or a replica
 	//	bootstrap   like start, but it also created the cluster
@@ -26,12 +26,9 @@ type Operation struct {
 	Began  time.Time      `json:"began"`
 	Result string         `json:"result"` // the final reason code: leader, follower, ...
 	Epoch  uint64         `json:"epoch,omitempty"`
-	Phases []Phase        `json:"phases"`
+	Phases []events.Phase `json:"phases"`
 	Took   events.Seconds `json:"seconds"`
 }
-
-// Phase is a part of an Operation.
-type Phase = events.Phase
 
 // Phase names for the steps of tasks.
 const (
