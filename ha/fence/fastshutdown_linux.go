@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // maxSessionSuspension is how long a fast shutdown keeps the sessions suspended for a postmaster that does not react.
@@ -58,6 +60,6 @@ func (g *guard) cancelFastShutdown() {
 
 // isAwake reports whether a process is running, waiting for a CPU or waiting for the disk.
 func isAwake(pid int) bool {
-	stat := procStatFields(pid)
-	return stat != nil && (stat[0] == "R" || stat[0] == "D")
+	state := osproc.ReadStat(pid).State
+	return state == "R" || state == "D"
 }

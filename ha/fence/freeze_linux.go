@@ -1,12 +1,12 @@
 package fence
 
 import (
-	"bytes"
-	"os"
-	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // freezeScanInterval is the time between scans for new sessions.
@@ -107,7 +107,7 @@ func (f *sessionFreezer) cancel() map[int]bool {
 // walsenders contain a client address, "[local] " or "host(port) ". A process with an unreadable or different title
 // keeps running until SIGKILL.
 func isClientBackend(pid int) bool {
-	title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
-	return (bytes.Contains(title, []byte("[local] ")) || bytes.Contains(title, []byte(") "))) &&
-		!bytes.Contains(title, []byte("walsender "))
+	title := osproc.ReadProc(pid, "cmdline")
+	hasClientAddress := strings.Contains(title, "[local] ") || strings.Contains(title, ") ")
+	return hasClientAddress && !strings.Contains(title, "walsender ")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
@@ -31,7 +32,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	f := g.freezer
 	require.Eventually(t, func() bool {
 		for _, pid := range childPIDs(server.Process.Pid) {
-			if stat := procStatFields(pid); stat != nil && stat[0] == "T" {
+			if osproc.ReadStat(pid).State == "T" {
 				return true
 			}
 		}

@@ -2,11 +2,8 @@ package fence
 
 import (
 	"bufio"
-	"bytes"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -17,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
@@ -34,36 +32,13 @@ func FindPostmaster(dataDir string) (pid int, ok bool) {
 		return 0, false
 	}
 	if pid == 1 {
-		return findPostmasterInPIDNamespace(dataDir)
+		return osproc.FindNamespaceInit(dataDir)
 	}
-	if !hasWorkingDir(pid, dataDir) && !isUninspectablePostgres(pid) {
+	// The lock file is trusted if the working directory is hidden, for example because the process has more capabilities.
+	if !osproc.MayRunIn(pid, dataDir, "postgres") {
 		return 0, false
 	}
 	return pid, Alive(pid)
-}
-
-// isUninspectablePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for
-// example because it has more capabilities. The lock file is trusted in that case.
-func isUninspectablePostgres(pid int) bool {
-	_, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
-	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	return errors.Is(err, fs.ErrPermission) && strings.HasPrefix(string(name), "postgres")
-}
-
-// findPostmasterInPIDNamespace finds the init process of a PID namespace whose working directory is dataDir.
-func findPostmasterInPIDNamespace(dataDir string) (int, bool) {
-	for _, pid := range listPIDs() {
-		if !hasWorkingDir(pid, dataDir) {
-			continue
-		}
-		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		_, line, _ := strings.Cut(string(b), "\nNSpid:")
-		line, _, _ = strings.Cut(line, "\n")
-		if ids := strings.Fields(line); len(ids) > 1 && ids[len(ids)-1] == "1" {
-			return pid, true
-		}
-	}
-	return 0, false
 }
 
 // findLeftoverProcesses returns the live processes that run the named executable in dataDir: the orphans of a
@@ -71,54 +46,9 @@ func findPostmasterInPIDNamespace(dataDir string) (int, bool) {
 func findLeftoverProcesses(dataDir, name string) []int {
 	var out []int
 	self := os.Getpid()
-	for _, pid := range listPIDs() {
-		if pid != self && hasWorkingDir(pid, dataDir) && filepath.Base(executablePath(pid)) == name && Alive(pid) {
+	for _, pid := range osproc.PIDs() {
+		if pid != self && osproc.WorksIn(pid, dataDir) && filepath.Base(executablePath(pid)) == name && Alive(pid) {
 			out = append(out, pid)
-		}
-	}
-	return out
-}
-
-func hasWorkingDir(pid int, dir string) bool {
-	a, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", pid))
-	if err != nil {
-		return false
-	}
-	b, err := os.Stat(dir)
-	return err == nil && os.SameFile(a, b)
-}
-
-// listPIDs returns all visible process IDs.
-func listPIDs() []int {
-	entries, _ := os.ReadDir("/proc")
-	var out []int
-	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil {
-			out = append(out, pid)
-		}
-	}
-	return out
-}
-
-// descendantPIDs returns the live descendants of the given processes.
-func descendantPIDs(roots ...int) []int {
-	parent := map[int]int{}
-	for _, pid := range listPIDs() {
-		if p, ok := parentPID(pid); ok {
-			parent[pid] = p
-		}
-	}
-	below := map[int]bool{}
-	for _, r := range roots {
-		below[r] = true
-	}
-	var out []int
-	for child := range parent {
-		for p, steps := parent[child], 0; p > 1 && steps < 64; p, steps = parent[p], steps+1 {
-			if below[p] {
-				out = append(out, child)
-				break
-			}
 		}
 	}
 	return out
@@ -150,37 +80,12 @@ func kernelListsChildren() bool {
 	return err == nil
 }
 
-// procStatFields returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist.
-// The command name before them may contain any character, so parsing starts after the last parenthesis.
-func procStatFields(pid int) []string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-	if len(f) < 20 {
-		return nil
-	}
-	return f
-}
-
-// parentPID returns the parent of a live process.
-func parentPID(pid int) (parent int, ok bool) {
-	f := procStatFields(pid)
-	if f == nil || f[0] == "Z" || f[0] == "X" {
-		return 0, false
-	}
-	parent, err := strconv.Atoi(f[1])
-	return parent, err == nil
-}
-
 // Alive reports whether a process exists and has not begun to exit. It is therefore false as soon as a peer sees
 // the sockets of a dying process close, which happens before the process becomes a zombie.
 func Alive(pid int) bool {
 	const exiting = 0x4 // PF_EXITING in linux/sched.h
-	f := procStatFields(pid)
-	if f == nil || f[0] == "Z" || f[0] == "X" {
-		return false
-	}
-	flags, _ := strconv.ParseUint(f[6], 10, 32)
-	return flags&exiting == 0
+	stat := osproc.ReadStat(pid)
+	return stat.IsLive() && stat.Flags&exiting == 0
 }
 
 // postmasterIDFileName is the file in the guard's directory that identifies its postmaster, for the next guard.
@@ -195,11 +100,11 @@ func (g *guard) savePostmasterIdentity(pid int) {
 
 // processIdentity returns the process ID and start time, which together are unique within a boot.
 func processIdentity(pid int) string {
-	f := procStatFields(pid)
-	if f == nil {
+	stat := osproc.ReadStat(pid)
+	if stat.State == "" {
 		return ""
 	}
-	return strconv.Itoa(pid) + " " + f[19]
+	return fmt.Sprintf("%d %d", pid, stat.StartTime)
 }
 
 // killProcessesOfPreviousGuard kills the processes that a killed guard left in the data directory, and writes
@@ -270,6 +175,6 @@ func waitForPidfdExit(fd, ms int) {
 
 // executablePath returns the executable of a process, without the suffix that marks a replaced file.
 func executablePath(pid int) string {
-	exe, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	exe, _ := os.Readlink(osproc.ProcPath(pid, "exe"))
 	return strings.TrimSuffix(exe, " (deleted)")
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/core/fencerules"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // releaseTimeout limits the Options.Release program. It is shorter than idleExitTimeout, so the guard outlives it.
@@ -56,5 +57,5 @@ func (g *guard) startReleaseProgram(e fencerules.ReleaseLease) {
 
 // descendantsExceptReleaseProgram returns the descendants of the given processes, except the Options.Release program.
 func (g *guard) descendantsExceptReleaseProgram(roots ...int) []int {
-	return slices.DeleteFunc(descendantPIDs(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
+	return slices.DeleteFunc(osproc.ReadTree().Descendants(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
 }

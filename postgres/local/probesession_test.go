@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -98,7 +99,7 @@ func TestProbeSession(t *testing.T) {
 
 	// Logins need the files once the statistics have outgrown the main shared memory segment.
 	run(`DO $$BEGIN FOR i IN 1..1000 LOOP EXECUTE format('CREATE TABLE public.t%s ()', i); END LOOP; END$$`)
-	maps, err := os.ReadFile(pgproc.ProcPath(int(admin.PID()), "maps"))
+	maps, err := os.ReadFile(osproc.ProcPath(int(admin.PID()), "maps"))
 	r.must(err)
 	for field := range strings.FieldsSeq(string(maps)) {
 		if strings.HasPrefix(field, "/dev/shm/PostgreSQL.") {

@@ -1,11 +1,9 @@
 package osproc
 
 import (
-	"bytes"
 	"os"
-	"path/filepath"
+	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -35,7 +33,7 @@ func LowerPriority(pid int) {
 	_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, nice)
 	_, _, _ = syscall.Syscall(syscall.SYS_IOPRIO_SET, ioprioWhoPgrp, uintptr(pid), lowestBestEffort)
 	// With autogroup scheduling, a nice value applies only within the session, which has one of its own (sched(7)).
-	_ = os.WriteFile("/proc/"+strconv.Itoa(pid)+"/autogroup", []byte(strconv.Itoa(nice)), 0)
+	_ = os.WriteFile(ProcPath(pid, "autogroup"), []byte(strconv.Itoa(nice)), 0)
 }
 
 // SetTimerSlack lets the kernel delay the timers of this process, and of the children that it starts afterward, by up to
@@ -52,16 +50,10 @@ func IsGroupRunning(pgid int) bool {
 	if syscall.Kill(-pgid, 0) != nil {
 		return false
 	}
-	files, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, file := range files {
-		stat, _ := os.ReadFile(file)
-		// The state, the parent and the group follow the name, which is in parentheses.
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) > 2 && fields[2] == strconv.Itoa(pgid) && fields[0] != "Z" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(PIDs(), func(pid int) bool {
+		stat := ReadStat(pid)
+		return stat.Group == pgid && stat.IsLive()
+	})
 }
 
 // SysProcAttr returns the value for exec.Cmd.SysProcAttr.

@@ -163,7 +163,7 @@ func (s *server) status() string {
 }
 
 // socketDir returns a name of the data directory that is short enough for a socket, however long its path is.
-func (s *server) socketDir() string { return pgproc.ProcPath(s.pid, "cwd") }
+func (s *server) socketDir() string { return osproc.ProcPath(s.pid, "cwd") }
 
 // sessionSettings returns the settings of the agent's sessions. The copy may lack libraries that a database asks for.
 func (s *server) sessionSettings() map[string]string {

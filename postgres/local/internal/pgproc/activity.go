@@ -1,8 +1,9 @@
 package pgproc
 
 import (
-	"os"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // IOSample is a sample of a process's I/O activity. The counters are only compared, so they are kept as text.
@@ -14,12 +15,12 @@ type IOSample struct {
 
 // SampleIO samples the I/O activity of the process. Values that cannot be read are left empty.
 func (c Child) SampleIO() IOSample {
-	counters, _ := os.ReadFile(ProcPath(c.PID, "io"))
-	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
+	counters := osproc.ReadProc(c.PID, "io")
+	status := osproc.ReadProc(c.PID, "status")
 	return IOSample{
-		written:  procField(counters, "wchar"),
-		sleeps:   procField(status, "voluntary_ctxt_switches"),
-		diskWait: strings.HasPrefix(procField(status, "State"), "D"),
+		written:  osproc.ProcField(counters, "wchar"),
+		sleeps:   osproc.ProcField(status, "voluntary_ctxt_switches"),
+		diskWait: strings.HasPrefix(osproc.ProcField(status, "State"), "D"),
 	}
 }
 
@@ -27,11 +28,4 @@ func (c Child) SampleIO() IOSample {
 // but the process wakes up whenever the storage completes a request. On hung storage it does not.
 func (s IOSample) AdvancedSince(earlier IOSample) bool {
 	return s.written != earlier.written || s.diskWait && s.sleeps != earlier.sleeps
-}
-
-// procField returns the value of a "name: value" line other than the first.
-func procField(text []byte, name string) string {
-	_, rest, _ := strings.Cut(string(text), "\n"+name+":")
-	value, _, _ := strings.Cut(rest, "\n")
-	return strings.TrimSpace(value)
 }

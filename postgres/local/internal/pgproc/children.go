@@ -1,7 +1,6 @@
 package pgproc
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,40 +22,21 @@ type Child struct {
 
 // Children lists the live children of a postmaster.
 func Children(postmaster int) []Child {
-	byParent := map[int][]int{}
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		stat, _ := os.ReadFile(ProcPath(pid, "stat"))
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) < 2 || isZombie(stat) {
-			continue
-		}
-		parent, _ := strconv.Atoi(fields[1])
-		byParent[parent] = append(byParent[parent], pid)
-	}
+	tree := osproc.ReadTree()
 	var children []Child
-	for _, pid := range byParent[postmaster] {
-		cmdline, _ := os.ReadFile(ProcPath(pid, "cmdline"))
-		title := strings.TrimSpace(strings.ReplaceAll(string(cmdline), "\x00", " "))
+	for _, pid := range tree[postmaster] {
+		title := strings.TrimSpace(strings.ReplaceAll(osproc.ReadProc(pid, "cmdline"), "\x00", " "))
 		if title == "" { // The process is exiting.
 			continue
 		}
-		programs := slices.Clone(byParent[pid])
-		for i := 0; i < len(programs) && len(programs) <= len(entries); i++ {
-			programs = append(programs, byParent[programs[i]]...)
-		}
-		children = append(children, Child{PID: pid, InnerPID: pidInOwnNamespace(pid), Title: title, descendantPIDs: programs})
+		children = append(children, Child{PID: pid, InnerPID: osproc.InnerPID(pid), Title: title, descendantPIDs: tree.Descendants(pid)})
 	}
 	return children
 }
 
 // OpenDeletedFiles returns the former paths of the deleted files that the process has open.
 func (c Child) OpenDeletedFiles() (paths []string) {
-	descriptors, _ := filepath.Glob(ProcPath(c.PID, "fd/*"))
+	descriptors, _ := filepath.Glob(osproc.ProcPath(c.PID, "fd/*"))
 	for _, fd := range descriptors {
 		target, _ := os.Readlink(fd)
 		if path, isDeleted := strings.CutSuffix(target, " (deleted)"); isDeleted {
@@ -66,20 +46,6 @@ func (c Child) OpenDeletedFiles() (paths []string) {
 	return paths
 }
 
-// ProcPath returns the path of a process's file in /proc.
-func ProcPath(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
-
-// pidInOwnNamespace returns the ID that a process has in its own PID namespace.
-func pidInOwnNamespace(pid int) int {
-	status, _ := os.ReadFile(ProcPath(pid, "status"))
-	if ids := strings.Fields(procField(status, "NSpid")); len(ids) > 0 {
-		if inner, err := strconv.Atoi(ids[len(ids)-1]); err == nil {
-			return inner
-		}
-	}
-	return pid
-}
-
 // HasProcessType reports whether the process title names one of the given process types.
 func (c Child) HasProcessType(types ...string) bool {
 	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
@@ -87,8 +53,7 @@ func (c Child) HasProcessType(types ...string) bool {
 
 // IsStoppedBySignal reports whether the process is currently stopped by a signal.
 func (c Child) IsStoppedBySignal() bool {
-	status, _ := os.ReadFile(ProcPath(c.PID, "status"))
-	return strings.HasPrefix(procField(status, "State"), "T")
+	return osproc.ReadStat(c.PID).State == "T"
 }
 
 // Terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
@@ -120,7 +85,7 @@ func ResumeStopped(children []Child) []Child {
 // if the process has no TCP connection.
 func (c Child) UnackedBytes() (queued uint64, ok bool) {
 	sockets := map[string]bool{}
-	descriptors, _ := filepath.Glob(ProcPath(c.PID, "fd/*"))
+	descriptors, _ := filepath.Glob(osproc.ProcPath(c.PID, "fd/*"))
 	for _, fd := range descriptors {
 		target, _ := os.Readlink(fd)
 		if inode, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
@@ -128,8 +93,7 @@ func (c Child) UnackedBytes() (queued uint64, ok bool) {
 		}
 	}
 	for _, table := range []string{"net/tcp", "net/tcp6"} {
-		text, _ := os.ReadFile(ProcPath(c.PID, table))
-		for line := range strings.Lines(string(text)) {
+		for line := range strings.Lines(osproc.ReadProc(c.PID, table)) {
 			// See proc_net(5): the fifth field is tx_queue:rx_queue, and the tenth is the inode.
 			if fields := strings.Fields(line); len(fields) > 9 && sockets[fields[9]] {
 				tx, _, _ := strings.Cut(fields[4], ":")

@@ -1,10 +1,9 @@
 package pgproc
 
 import (
-	"bytes"
-	"os"
-	"strconv"
 	"strings"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // ForkSample shows whether a postmaster creates processes. The zero value means unknown.
@@ -18,15 +17,11 @@ type ForkSample struct {
 
 // SampleForks returns a sample of a process.
 func SampleForks(pid int) ForkSample {
-	const state, minorFaults, majorFaults = 0, 7, 9 // the fields after the command name; see proc_pid_stat(5)
-	stat, _ := os.ReadFile(ProcPath(pid, "stat"))
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) <= majorFaults {
+	stat := osproc.ReadStat(pid)
+	if stat.State == "" {
 		return ForkSample{}
 	}
-	minor, _ := strconv.ParseUint(fields[minorFaults], 10, 64)
-	major, _ := strconv.ParseUint(fields[majorFaults], 10, 64)
-	return ForkSample{PID: pid, IsSuspended: strings.EqualFold(fields[state], "T"), pageFaults: minor + major}
+	return ForkSample{PID: pid, IsSuspended: strings.EqualFold(stat.State, "T"), pageFaults: stat.PageFaults}
 }
 
 // IsUnchangedSince reports whether the process is known to have created no process since the earlier sample.

@@ -1,14 +1,12 @@
 package pgproc
 
 import (
-	"bytes"
-	"cmp"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // MinProgressRate is the combined read and write rate, in bytes per second, below which a copy counts as stalled. A script
@@ -18,24 +16,19 @@ const MinProgressRate = 16 << 10
 // ProcessGroupIOBytes returns the bytes read and written by a process group and its descendants. ok is false if I/O
 // accounting is unavailable. A process in uninterruptible disk wait always counts as making progress.
 func ProcessGroupIOBytes(group int) (sum uint64, ok bool) {
-	files, _ := filepath.Glob("/proc/[0-9]*/stat")
-	leader := strconv.Itoa(group)
-	of := map[string]bool{leader: true} // in ascending PID order, parents usually come first
-	slices.SortFunc(files, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
-	for _, file := range files {
-		stat, _ := os.ReadFile(file)
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])) // state, parent, group
-		if len(fields) < 3 || fields[2] != leader && !of[fields[1]] {
+	included := map[int]bool{group: true} // in ascending PID order, parents usually come first
+	for _, pid := range osproc.PIDs() {
+		stat := osproc.ReadStat(pid)
+		if stat.Group != group && !included[stat.Parent] {
 			continue
 		}
-		dir := filepath.Dir(file)
-		of[filepath.Base(dir)] = true
-		if fields[0] == "D" {
+		included[pid] = true
+		if stat.State == "D" {
 			return uint64(time.Now().UnixNano()), true
 		}
-		counts, err := os.ReadFile(filepath.Join(dir, "io"))
-		ok = ok || err == nil
-		sum += transferredBytes(string(counts))
+		counts := osproc.ReadProc(pid, "io")
+		ok = ok || counts != ""
+		sum += transferredBytes(counts)
 	}
 	return sum, ok
 }
@@ -57,26 +50,20 @@ func FindRecoveryCommand(postmaster int, name string) RecoveryCommand {
 		return RecoveryCommand{}
 	}
 	pids := children[i].descendantPIDs
-	cmdline, _ := os.ReadFile(ProcPath(pids[0], "cmdline"))
-	if !strings.Contains(string(cmdline), name) {
+	cmdline := osproc.ReadProc(pids[0], "cmdline")
+	if !strings.Contains(cmdline, name) {
 		return RecoveryCommand{}
 	}
-	command := RecoveryCommand{PID: pids[0], CommandLine: string(cmdline), Descendants: pids[1:]}
+	command := RecoveryCommand{PID: pids[0], CommandLine: cmdline, Descendants: pids[1:]}
 	for _, pid := range pids {
-		counts, _ := os.ReadFile(ProcPath(pid, "io"))
-		command.Transferred += transferredBytes(string(counts))
+		command.Transferred += transferredBytes(osproc.ReadProc(pid, "io"))
 	}
 	return command
 }
 
 // transferredBytes returns the sum of the bytes read and written according to the content of /proc/PID/io.
-func transferredBytes(counts string) (sum uint64) {
-	for line := range strings.Lines(counts) {
-		name, value, _ := strings.Cut(line, ": ")
-		n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
-		if err == nil && (name == "rchar" || name == "wchar") {
-			sum += n
-		}
-	}
-	return sum
+func transferredBytes(counts string) uint64 {
+	read, _ := strconv.ParseUint(osproc.ProcField(counts, "rchar"), 10, 64)
+	written, _ := strconv.ParseUint(osproc.ProcField(counts, "wchar"), 10, 64)
+	return read + written
 }

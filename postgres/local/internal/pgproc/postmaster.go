@@ -3,10 +3,8 @@
 package pgproc
 
 import (
-	"bytes"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -28,8 +26,9 @@ var ErrInvalidPID = errors.New("postmaster.pid contains no valid PID")
 // ReadPIDFile reads postmaster.pid. A missing file is a zero value, not an error.
 func ReadPIDFile(dataDir string) (PIDFile, error) {
 	p, err := ReadRawPIDFile(dataDir)
+	// A postmaster in its own PID namespace (an optional fencing mechanism, see docs/internals/arguments.md) writes 1.
 	if p.PID == 1 {
-		if outer := findNamespacedPostmaster(dataDir); outer != 0 {
+		if outer, ok := osproc.FindNamespaceInit(dataDir); ok {
 			p.PID = outer
 		}
 	}
@@ -61,51 +60,14 @@ func ReadRawPIDFile(dataDir string) (PIDFile, error) {
 	return p, nil
 }
 
-// findNamespacedPostmaster returns the host PID of the process that works in dataDir as PID 1 of a PID namespace, or 0.
-// A postmaster in its own namespace (an optional fencing mechanism, see docs/internals/arguments.md) writes 1 to postmaster.pid.
-func findNamespacedPostmaster(dataDir string) int {
-	files, _ := filepath.Glob("/proc/[0-9]*/status")
-	for _, file := range files {
-		if !fsutil.SameFile(filepath.Join(filepath.Dir(file), "cwd"), dataDir) {
-			continue
-		}
-		status, _ := os.ReadFile(file)
-		if ids := strings.Fields(procField(status, "NSpid")); len(ids) > 1 && ids[len(ids)-1] == "1" {
-			pid, _ := strconv.Atoi(ids[0])
-			return pid
-		}
-	}
-	return 0
-}
-
 // IsPostmaster reports whether pid is a live PostgreSQL process whose working directory is dataDir.
 func IsPostmaster(pid int, dataDir string) bool {
-	proc := "/proc/" + strconv.Itoa(pid)
-	stat, err := os.ReadFile(proc + "/stat")
-	if err != nil || isZombie(stat) {
-		return false
-	}
-	if fsutil.SameFile(proc+"/cwd", dataDir) {
-		return true
-	}
-	// The working directory of a process with more capabilities, or of another user, is hidden. Assume that it is the
-	// postmaster, because modifying the files of a running server is unsafe.
-	_, err = os.Readlink(proc + "/cwd")
-	return errors.Is(err, fs.ErrPermission) &&
-		strings.HasPrefix(string(stat[bytes.IndexByte(stat, '(')+1:]), "postgres")
+	// If its working directory is hidden, assume that it is the postmaster, because modifying the files of a running server is
+	// unsafe.
+	return osproc.ReadStat(pid).IsLive() && osproc.MayRunIn(pid, dataDir, "postgres")
 }
 
 // HasExited reports whether a process has definitely exited.
 func HasExited(pid int) bool {
-	if errors.Is(osproc.Kill(pid, 0), syscall.ESRCH) {
-		return true
-	}
-	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	return isZombie(stat)
-}
-
-// isZombie parses /proc/PID/stat: pid (comm) state ... The last parenthesis ends comm, which may contain anything.
-func isZombie(stat []byte) bool {
-	i := bytes.LastIndexByte(stat, ')')
-	return i >= 0 && i+2 < len(stat) && (stat[i+2] == 'Z' || stat[i+2] == 'X')
+	return errors.Is(osproc.Kill(pid, 0), syscall.ESRCH) || osproc.ReadStat(pid).IsZombie()
 }

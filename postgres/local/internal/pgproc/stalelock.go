@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
 
@@ -110,20 +111,15 @@ func isStaleSocketLock(path string) bool {
 // serverProcesses lists the live PostgreSQL server processes of this user. Another user cannot own the lock files. A server whose
 // program was renamed is recognized by its System V shared memory.
 func serverProcesses() (pids []int) {
-	entries, _ := os.ReadDir("/proc")
-	for _, entry := range entries {
-		pid, err := strconv.Atoi(entry.Name())
-		if err != nil {
-			continue
-		}
-		status, _ := os.ReadFile(ProcPath(pid, "status"))
-		uids := strings.Fields(procField(status, "Uid")) // The second is the effective one.
+	for _, pid := range osproc.PIDs() {
+		status := osproc.ReadProc(pid, "status")
+		uids := strings.Fields(osproc.ProcField(status, "Uid")) // The second is the effective one.
 		isOurs := len(uids) > 1 && uids[1] == strconv.Itoa(os.Geteuid())
 		if !isOurs || HasExited(pid) {
 			continue
 		}
-		name, _ := os.ReadFile(ProcPath(pid, "comm"))
-		if strings.HasPrefix(string(name), "postgres") || string(name) == "postmaster\n" || hasSysVMemory(pid) {
+		name := osproc.ReadProc(pid, "comm")
+		if strings.HasPrefix(name, "postgres") || name == "postmaster\n" || hasSysVMemory(pid) {
 			pids = append(pids, pid)
 		}
 	}
@@ -132,18 +128,14 @@ func serverProcesses() (pids []int) {
 
 // serverProcessesIn lists the server processes that work in dir, or whose working directory is hidden.
 func serverProcessesIn(dir string) []int {
-	return slices.DeleteFunc(serverProcesses(), func(pid int) bool {
-		_, err := os.Readlink(ProcPath(pid, "cwd"))
-		return !errors.Is(err, fs.ErrPermission) && !fsutil.SameFile(ProcPath(pid, "cwd"), dir)
-	})
+	return slices.DeleteFunc(serverProcesses(), func(pid int) bool { return !osproc.HidesWorkingDir(pid) && !osproc.WorksIn(pid, dir) })
 }
 
 func hasSysVMemory(pid int) bool {
-	mappings, _ := os.ReadFile(ProcPath(pid, "maps"))
-	return strings.Contains(string(mappings), " /SYSV")
+	return strings.Contains(osproc.ReadProc(pid, "maps"), " /SYSV")
 }
 
 func hasOpen(pid int, path string) bool {
-	descriptors, _ := filepath.Glob(ProcPath(pid, "fd/*"))
+	descriptors, _ := filepath.Glob(osproc.ProcPath(pid, "fd/*"))
 	return slices.ContainsFunc(descriptors, func(fd string) bool { return fsutil.SameFile(fd, path) })
 }

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -41,7 +40,7 @@ func (u *Upgrader) stopLeftoverProcesses(ctx context.Context) error {
 		}
 		for _, pid := range left {
 			signal := syscall.SIGKILL
-			if name, _ := os.ReadFile(pgproc.ProcPath(pid, "comm")); string(name) == "postgres\n" {
+			if osproc.ReadProc(pid, "comm") == "postgres\n" {
 				signal = syscall.SIGINT
 			}
 			_ = osproc.Kill(pid, signal) // it may have exited
