@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -104,22 +105,7 @@ func atLeast16MB(v string) bool {
 	v = strings.TrimSpace(v)
 	digits := strings.TrimRight(v, "kKMGTB ")
 	n, err := strconv.ParseFloat(digits, 64)
-	if err != nil {
-		return false
-	}
-	switch strings.TrimSpace(v[len(digits):]) {
-	case "":
-	case "B":
-		n /= 1 << 20
-	case "kB":
-		n /= 1 << 10
-	case "MB":
-	case "GB":
-		n *= 1 << 10
-	case "TB":
-		n *= 1 << 20
-	default:
-		return false
-	}
-	return n >= 16
+	unit := cmp.Or(strings.TrimSpace(v[len(digits):]), "MB")
+	bytesPerUnit, isUnit := map[string]float64{"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}[unit]
+	return err == nil && isUnit && n*bytesPerUnit >= 16<<20
 }

@@ -70,12 +70,9 @@ func (s Settings) ForRole(role string) Settings {
 		}
 	}
 	if len(r.RecoveryConf) > 0 {
-		all := maps.Clone(r.RecoveryConf)
-		for name, value := range s.RecoveryConf {
-			if _, ok := all[name]; !ok {
-				all[name] = value
-			}
-		}
+		all := map[string]string{}
+		maps.Copy(all, s.RecoveryConf)
+		maps.Copy(all, r.RecoveryConf)
 		s.RecoveryConf = all
 	}
 	if r.HBA != nil {

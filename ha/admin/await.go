@@ -12,8 +12,7 @@ import (
 func (c *Client) pollDCSUntil(ctx context.Context, interval time.Duration, check func(ops.State) (bool, error)) error {
 	ctx, release := c.withCancelOnClose(ctx)
 	defer release()
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	tick := time.Tick(interval)
 	for {
 		s, err := c.readState(ctx)
 		switch {
@@ -27,7 +26,7 @@ func (c *Client) pollDCSUntil(ctx context.Context, interval time.Duration, check
 		}
 		select {
 		case <-ctx.Done():
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

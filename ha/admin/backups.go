@@ -161,8 +161,7 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 		done <- c.callBackupLeader(ctx, http.MethodPost, api.BackupJobsPath, q, &result, backupJobTimeout)
 	}()
 	reporter := jobReporter{progress: progress, reportedAt: time.Now()}
-	tick := time.NewTicker(backupPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(backupPollInterval)
 	for {
 		select {
 		case err := <-done:
@@ -170,7 +169,7 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 				r.class = ErrFailed
 			}
 			return result, err
-		case <-tick.C:
+		case <-tick:
 			if status, err := c.leaderBackupStatus(ctx); err == nil {
 				reporter.report(status)
 			}

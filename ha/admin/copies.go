@@ -305,8 +305,7 @@ func (c *Client) requestCopy(ctx context.Context, r api.CopyRequest, member stri
 
 // awaitCopy polls a member until its work on a copy has ended, and reports what changes.
 func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Copy, progress ProgressFunc) (api.Copy, error) {
-	tick := time.NewTicker(copyPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(copyPollInterval)
 	reporter := copyReporter{progress: progress}
 	workingAt, isReachable := time.Now(), true
 	for {
@@ -317,7 +316,7 @@ func (c *Client) awaitCopy(ctx context.Context, m cluster.Member, current api.Co
 		select {
 		case <-ctx.Done():
 			return current, newError(ErrOutcomeUnknown, "%w; %s continues to work on copy %s", c.contextErr(ctx), m.Name, current.ID)
-		case <-tick.C:
+		case <-tick:
 		}
 		var list api.Copies
 		err := c.callMemberJSON(ctx, m, http.MethodGet, api.CopiesPath+"?id="+url.QueryEscape(current.ID), nil, &list, memberTimeout)

@@ -36,14 +36,13 @@ func (c *Client) postAndReportPreparation(ctx context.Context, m cluster.Member,
 		}
 	}()
 
-	tick := time.NewTicker(preparationPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(preparationPollInterval)
 	preparation := preparationReporter{progress: progress}
 	for {
 		select {
 		case <-responded:
 			return r, accepted, err
-		case <-tick.C:
+		case <-tick:
 		}
 		read, endRead := context.WithTimeout(ctx, preparationPollInterval)
 		s, _ := c.readState(read) // A failed read shows no progress.

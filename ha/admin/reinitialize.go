@@ -116,14 +116,13 @@ func (c *Client) WaitForReinitialize(ctx context.Context, members []string, repo
 		respondedAt[name] = time.Now()
 	}
 	unreachableTimeout := 2 * s.Config.TTL
-	tick := time.NewTicker(reinitializePollInterval)
-	defer tick.Stop()
+	tick := time.Tick(reinitializePollInterval)
 	var failures []error
 	for len(remaining) > 0 {
 		select {
 		case <-ctx.Done():
 			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
-		case <-tick.C:
+		case <-tick:
 		}
 		var all []Reinitialization
 		remaining = slices.DeleteFunc(remaining, func(m cluster.Member) bool {

@@ -27,8 +27,7 @@ func (c *Client) WaitUntilSettled(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, defaultSettleTimeout)
 		defer cancel()
 	}
-	tick := time.NewTicker(outcomePollInterval)
-	defer tick.Stop()
+	tick := time.Tick(outcomePollInterval)
 	why := "the DCS has not responded"
 	for {
 		s, err := c.readStateUnlessMoved(ctx)
@@ -45,7 +44,7 @@ func (c *Client) WaitUntilSettled(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return newError(ErrOutcomeUnknown, "the cluster has not settled (%w): %s", c.contextErr(ctx), why)
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

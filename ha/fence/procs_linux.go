@@ -2,6 +2,7 @@ package fence
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -130,9 +131,7 @@ func (g *guard) killProcessesOfPreviousGuard() error {
 // KillAll sends SIGKILL to all processes that run program (default "postgres") in the data directory. It retries for up
 // to a second, and returns ErrRunning if any remain. The agent uses it when its guard is dead or unresponsive.
 func KillAll(dataDir, program string) error {
-	if program == "" {
-		program = "postgres"
-	}
+	program = cmp.Or(program, "postgres")
 	for range 50 {
 		left := findLeftoverProcesses(dataDir, program)
 		if len(left) == 0 {

@@ -1,6 +1,7 @@
 package fence
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -39,10 +40,8 @@ func (g *guard) startReleaseProgram(e fencerules.ReleaseLease) {
 		defer cancel()
 		c := exec.CommandContext(ctx, o.Release.Args[0], o.Release.Args[1:]...)
 		c.Env = append(append(os.Environ(), o.Release.Env...), closedEpochEnv+"="+string(payload))
-		c.Dir, c.Stdout, c.Stderr = o.Release.Dir, os.Stderr, os.Stderr
-		if c.Dir == "" {
-			c.Dir = "/"
-		}
+		c.Dir = cmp.Or(o.Release.Dir, "/")
+		c.Stdout, c.Stderr = os.Stderr, os.Stderr
 		c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err = c.Start(); err == nil {
 			g.releaserPID.Store(int64(c.Process.Pid))

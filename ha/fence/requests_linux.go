@@ -83,9 +83,6 @@ func (g *guard) handleHello(c *agentConn, r request) guardapi.Reply {
 
 // applyOptions applies an agent's options. Those that affect a running server take effect at its next start.
 func (g *guard) applyOptions(o Options) error {
-	if o.Program == "" {
-		o.Program = "postgres"
-	}
 	namespace := g.options.PIDNamespace
 	previous := g.options.Watchdog
 	g.options = o

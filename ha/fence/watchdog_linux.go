@@ -1,6 +1,7 @@
 package fence
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -27,9 +28,7 @@ func newWatchdog(c Watchdog) *watchdog {
 	if c.Mode == "" || c.Mode == WatchdogOff {
 		return nil
 	}
-	if c.Device == "" {
-		c.Device = defaultWatchdogDevice
-	}
+	c.Device = cmp.Or(c.Device, defaultWatchdogDevice)
 	return &watchdog{config: c}
 }
 
@@ -39,10 +38,7 @@ func (c Watchdog) CheckUsable(ttl, loopWait time.Duration) error {
 	if _, err := c.deviceTimeout(ttl, loopWait); err != nil {
 		return err
 	}
-	device := c.Device
-	if device == "" {
-		device = defaultWatchdogDevice
-	}
+	device := cmp.Or(c.Device, defaultWatchdogDevice)
 	if err := unix.Access(device, unix.W_OK); err != nil {
 		return fmt.Errorf("watchdog device %s is not writable: %w", device, err)
 	}

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -78,7 +79,7 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 	w := &Watcher{
 		id:       rand.Text()[:12],
 		name:     c.Name,
-		log:      c.Log,
+		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
 		changed:  make(chan struct{}),
@@ -86,9 +87,6 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 	}
 	if w.name == "" {
 		w.name, _ = os.Hostname() // The members also show the address.
-	}
-	if w.log == nil {
-		w.log = slog.New(slog.DiscardHandler)
 	}
 	origin, err := w.configure(c)
 	if err != nil {

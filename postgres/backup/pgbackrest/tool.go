@@ -49,9 +49,7 @@ var _ backup.Tool = (*Tool)(nil)
 
 // New returns a Tool. It performs no I/O, so pgBackRest need not be installed until it is used.
 func New(cfg Config) *Tool {
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	return &Tool{cfg: cfg, writeLock: make(chan struct{}, 1)}
 }
 
