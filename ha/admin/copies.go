@@ -116,23 +116,12 @@ func (c *Client) PlanCreateCopy(ctx context.Context, o CopyOptions) (Plan, error
 }
 
 func describeRecoveryEnd(r backup.Recovery) string {
+	formatTime := func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.999999 MST") }
+	text := cmp.Or(cluster.DescribeRestoreTarget(r.Target, formatTime), "LSN "+r.ArchiveEnd.String())
 	if r.Target.Timeline != 0 && !r.Branch.EndedAt.IsZero() {
-		return fmt.Sprintf("%s on the abandoned timeline %d", describeRecoveryPoint(r), r.Target.Timeline)
+		text += fmt.Sprintf(" on the abandoned timeline %d", r.Target.Timeline)
 	}
-	return describeRecoveryPoint(r)
-}
-
-func describeRecoveryPoint(r backup.Recovery) string {
-	switch t := r.Target; {
-	case !t.Time.IsZero():
-		return t.Time.Local().Format("2006-01-02 15:04:05.999999 MST")
-	case t.XID != 0:
-		return fmt.Sprintf("just before transaction %d", t.XID)
-	case t.Name != "":
-		return fmt.Sprintf("restore point %q", t.Name)
-	default:
-		return "LSN " + cmp.Or(t.LSN, r.ArchiveEnd).String()
-	}
+	return text
 }
 
 // Copies returns the copies on all members, oldest first. If some members do not respond, it returns the others' copies

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -147,23 +148,8 @@ func parseRestoreTime(text string, now time.Time) (time.Time, error) {
 func formatPreciseTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.999999 MST") }
 
 // describeRestoreTarget completes "as of".
-func describeRestoreTarget(t backup.Target) (text string) {
-	switch {
-	case !t.Time.IsZero():
-		text = formatPreciseTime(t.Time)
-	case t.Ago != 0:
-		text = t.Ago.String() + " ago"
-	case t.LSN != 0:
-		text = "LSN " + t.LSN.String()
-	case t.XID != 0:
-		text = fmt.Sprintf("just before transaction %d", t.XID)
-	case t.Name != "":
-		text = fmt.Sprintf("restore point %q", t.Name)
-	case t.BeforeDrop != "":
-		text = "just before " + t.BeforeDrop + " was dropped"
-	default:
-		text = "the latest commit"
-	}
+func describeRestoreTarget(t backup.Target) string {
+	text := cmp.Or(cluster.DescribeRestoreTarget(t, formatPreciseTime), "the latest commit")
 	if t.Timeline != 0 {
 		text += fmt.Sprintf(" on timeline %d", t.Timeline)
 	}

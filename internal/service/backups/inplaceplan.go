@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -22,19 +23,8 @@ import (
 const countTimeout = 30 * time.Second
 
 // describeRecovery completes "restore to".
-func describeRecovery(r backup.Recovery) (text string) {
-	switch t := r.Target; {
-	case !t.Time.IsZero():
-		text = formatTime(t.Time)
-	case t.XID != 0:
-		text = fmt.Sprintf("just before transaction %d", t.XID)
-	case t.Name != "":
-		text = fmt.Sprintf("restore point %q", t.Name)
-	case t.LSN != 0:
-		text = "LSN " + t.LSN.String()
-	default:
-		text = "the end of the archive at " + r.ArchiveEnd.String()
-	}
+func describeRecovery(r backup.Recovery) string {
+	text := cmp.Or(cluster.DescribeRestoreTarget(r.Target, formatTime), "the end of the archive at "+r.ArchiveEnd.String())
 	if r.Target.Timeline != 0 {
 		text += fmt.Sprintf(" on the abandoned timeline %d", r.Target.Timeline)
 	}

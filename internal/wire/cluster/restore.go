@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -90,4 +94,31 @@ func (c Cluster) RestoreStateOf(m Member) MemberRestoreState {
 		return ""
 	}
 	return m.Restore.State
+}
+
+// decodeMemberRestore converts the decoded field of a member key. It returns the zero value if that is malformed.
+func decodeMemberRestore(field any) (r MemberRestore) {
+	if field == nil || json.Unmarshal(encodePatroniJSON(field), &r) != nil {
+		return MemberRestore{}
+	}
+	return r
+}
+
+// DescribeRestoreTarget describes the point of a target for people, without its timeline. It returns "" for the end of the archive.
+func DescribeRestoreTarget(t backup.Target, formatTime func(time.Time) string) string {
+	switch {
+	case !t.Time.IsZero():
+		return formatTime(t.Time)
+	case t.Ago != 0:
+		return t.Ago.String() + " ago"
+	case t.XID != 0:
+		return fmt.Sprintf("just before transaction %d", t.XID)
+	case t.Name != "":
+		return fmt.Sprintf("restore point %q", t.Name)
+	case t.LSN != 0:
+		return "LSN " + t.LSN.String()
+	case t.BeforeDrop != "":
+		return "just before " + t.BeforeDrop + " was dropped"
+	}
+	return ""
 }
