@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -94,14 +93,6 @@ func (c Cluster) RestoreStateOf(m Member) MemberRestoreState {
 		return ""
 	}
 	return m.Restore.State
-}
-
-// decodeMemberRestore converts the decoded field of a member key. It returns the zero value if that is malformed.
-func decodeMemberRestore(field any) (r MemberRestore) {
-	if field == nil || json.Unmarshal(encodePatroniJSON(field), &r) != nil {
-		return MemberRestore{}
-	}
-	return r
 }
 
 // DescribeRestoreTarget describes the point of a target for people, without its timeline. It returns "" for the end of the archive.
