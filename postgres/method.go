@@ -3,6 +3,8 @@ package postgres
 import (
 	"slices"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
 // Method is a bootstrap or replica creation method, as in Patroni. The methods basebackup, initdb and pgbackrest are
@@ -26,21 +28,7 @@ func (m Method) Command() string {
 
 // HasFlag reports whether the named flag is set in the section. As in Patroni, every value except null, false, "" and 0
 // counts as true.
-func (m Method) HasFlag(name string) bool {
-	switch v := m.Section[name].(type) {
-	case nil:
-		return false
-	case bool:
-		return v
-	case string:
-		return v != ""
-	case int:
-		return v != 0
-	case float64:
-		return v != 0
-	}
-	return true
-}
+func (m Method) HasFlag(name string) bool { return pyvalue.Truthy(m.Section[name]) }
 
 // Methods holds the configured replica creation methods.
 type Methods struct {
