@@ -48,12 +48,13 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			defer n.postgres.MarkSettingsDue()
 		}
 		n.tracer.StartPhase(api.StepPromote)
+		begun := n.host.Now()
 		if err := n.postgres.Promote(ctx, a.Promotion.ID, a.Promotion.Timeline); err != nil {
 			n.eventLog.MayHaveBeenWritable = true
 			return err
 		}
 		n.tasks.clearStepDown()
-		n.writeTracker.RecordWritesStarted(n.host.Now())
+		n.writeTracker.RecordWritesStarted(begun, n.host.Now())
 		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})

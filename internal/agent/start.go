@@ -140,6 +140,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 		return errors.Join(abandoned, err)
 	}
 	n.tracer.StartPhase(api.StepStart)
+	begun := n.host.Now()
 	_, err = n.guard.Start(ctx, guardapi.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
@@ -151,7 +152,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	n.tracer.StartPhase(api.StepAwaitConnections)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
-		n.writeTracker.RecordWritesStarted(n.host.Now())
+		n.writeTracker.RecordWritesStarted(begun, n.host.Now())
 	} else if role == postgres.RolePrimary {
 		n.eventLog.MayHaveBeenWritable = true
 	}

@@ -86,7 +86,7 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 				return
 			}
 			if e.Kind == guardapi.EventExit || e.Kind == guardapi.EventGuardLost {
-				g.writeTracker.RecordWritesStopped(g.Host.Now())
+				g.writeTracker.RecordExit(g.Host.Now())
 			}
 			hasStatus := e.Kind == guardapi.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
 			if hasStatus && e.Code == 0 && e.Signal == 0 && !e.Fenced {

@@ -13,6 +13,7 @@ type WriteTracker struct {
 	stateKnown         bool
 	acceptsWrites      bool
 	confirmedAt        time.Duration // when acceptsWrites was last confirmed
+	isDown             bool          // that confirmation found no server, as opposed to one that rejects writes
 	hasObservationGap  bool
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
 	watchedUntil       time.Duration     // until when a watch on the processes replaces polling; 0 if there is none
@@ -48,18 +49,19 @@ const (
 // RecordObservation records an observation that lasted from begun until now. One without a response proves nothing, because
 // existing sessions may continue.
 func (s *WriteTracker) RecordObservation(begun, now time.Duration, seen postgres.Status) {
-	down := errors.Is(seen.Err, postgres.ErrNotRunning) || errors.Is(seen.Err, postgres.ErrStarting)
+	isDown := errors.Is(seen.Err, postgres.ErrNotRunning)
+	isKnown := seen.Responding || isDown || errors.Is(seen.Err, postgres.ErrStarting)
 	writes := seen.Responding && seen.Role == postgres.RolePrimary
 	switch {
 	// Ignore an observation that is older than the known state, or that shows neither a response nor a stopped server.
-	case begun < s.confirmedAt || begun == s.confirmedAt && s.stateKnown || !seen.Responding && !down:
+	case begun < s.confirmedAt || begun == s.confirmedAt && s.stateKnown || !isKnown:
 	case !writes && s.acceptsWrites: // The agent may have stalled during the observation, so only its end is an upper bound.
-		s.RecordWritesStopped(now)
+		s.recordWritesStopped(now, isDown)
 	case !writes:
-		s.RecordWritesStopped(begun)
+		s.recordWritesStopped(begun, isDown)
 	case s.stopRequestedAt != 0 && begun-s.stopRequestedAt < stopResponseGrace:
 	default:
-		s.RecordWritesStarted(now)
+		s.RecordWritesStarted(begun, now)
 		s.confirmedAt = begun
 	}
 }
@@ -85,9 +87,12 @@ func (s *WriteTracker) RecordStopRequest(now time.Duration) {
 	}
 }
 
-// RecordWritesStopped records that the server has exited or is a replica.
-func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
+// RecordExit records that the server has exited.
+func (s *WriteTracker) RecordExit(now time.Duration) { s.recordWritesStopped(now, true) }
+
+func (s *WriteTracker) recordWritesStopped(now time.Duration, isDown bool) {
 	s.EndExitWatch(now)
+	s.isDown = isDown
 	c := writeTransition{latestAt: now}
 	if s.stopRequestedAt != 0 {
 		// The shutdown takes time, but writes ended with the request.
@@ -99,16 +104,22 @@ func (s *WriteTracker) RecordWritesStopped(now time.Duration) {
 	s.confirmedAt, s.stopRequestedAt = max(s.confirmedAt, now), 0
 }
 
-// RecordCleanExit records that the postmaster has exited with status 0. Call it after RecordWritesStopped.
+// RecordCleanExit records that the postmaster has exited with status 0. Call it after RecordExit.
 func (s *WriteTracker) RecordCleanExit() {
 	if n := len(s.pendingTransitions); n > 0 {
 		s.pendingTransitions[n-1].exitedCleanly = true
 	}
 }
 
-// RecordWritesStarted records that the server has started to accept writes.
-func (s *WriteTracker) RecordWritesStarted(now time.Duration) {
-	s.stopRequestedAt = 0
+// RecordWritesStarted records that a start, a promotion or an observation that lasted from begun until now has found that the
+// server accepts writes.
+func (s *WriteTracker) RecordWritesStarted(begun, now time.Duration) {
+	// An agent that was stalled can learn of the exit of a server before it learns that its promotion had succeeded. The exit
+	// is then no lower bound for the start of writes.
+	if s.isDown {
+		s.confirmedAt = min(s.confirmedAt, begun)
+	}
+	s.stopRequestedAt, s.isDown = 0, false
 	s.addTransition(writeTransition{acceptsWrites: true, latestAt: now})
 }
 
