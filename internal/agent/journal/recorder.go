@@ -207,7 +207,8 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 				e.At, e.Since = m.PostmasterStart, time.Time{}
 			}
 		}
-		if at := promotedAt(m, events.Event{Other: r.memberName, Timeline: e.Timeline}); at.After(e.Since) {
+		// If an earlier term is on record, the promotion began that one, and the server may have been down since.
+		if at := promotedAt(m, events.Event{Other: r.memberName, Timeline: e.Timeline}); at.After(e.Since) && r.WritableEpoch == 0 {
 			e.At = at // The entry may have been written late, so the lower bound remains.
 		}
 	}
@@ -242,7 +243,7 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	}
 	e := events.Event{Reason: eventlog.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
 	switch {
-	case r.stopCause != nil && c.stopWasRequested:
+	case r.stopCause != nil && (c.stopWasRequested || c.stopWasDelayed):
 		e = *r.stopCause
 	case !m.Lease.Open || m.wasFenceDue(c.latestAt):
 		e = events.Event{Reason: string(policy.ReasonDeadline),

@@ -16,6 +16,7 @@ type WriteTracker struct {
 	isDown             bool          // that confirmation found no server, as opposed to one that rejects writes
 	hasObservationGap  bool
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
+	isStopDelayed      bool              // the server has responded after a stop request, which may still reach it
 	watchedUntil       time.Duration     // until when a watch on the processes replaces polling; 0 if there is none
 	pendingTransitions []writeTransition // not yet drained, oldest first
 }
@@ -26,6 +27,7 @@ type writeTransition struct {
 	acceptsWrites        bool
 	earliestAt, latestAt time.Duration
 	stopWasRequested     bool // the server was asked to stop
+	stopWasDelayed       bool // it was asked to stop, but went on accepting writes for a while
 	exitedCleanly        bool // the postmaster exited with status 0, as it does after a shutdown request
 	hasObservationGap    bool // a gap in the observations may hide further transitions
 }
@@ -93,7 +95,8 @@ func (s *WriteTracker) RecordExit(now time.Duration) { s.recordWritesStopped(now
 func (s *WriteTracker) recordWritesStopped(now time.Duration, isDown bool) {
 	s.EndExitWatch(now)
 	s.isDown = isDown
-	c := writeTransition{latestAt: now}
+	c := writeTransition{latestAt: now, stopWasDelayed: s.isStopDelayed}
+	s.isStopDelayed = false
 	if s.stopRequestedAt != 0 {
 		// The shutdown takes time, but writes ended with the request.
 		if c.stopWasRequested = true; now-s.stopRequestedAt < promptStopTime {
@@ -119,6 +122,7 @@ func (s *WriteTracker) RecordWritesStarted(begun, now time.Duration) {
 	if s.isDown {
 		s.confirmedAt = min(s.confirmedAt, begun)
 	}
+	s.isStopDelayed = s.acceptsWrites && (s.isStopDelayed || s.stopRequestedAt != 0)
 	s.stopRequestedAt, s.isDown = 0, false
 	s.addTransition(writeTransition{acceptsWrites: true, latestAt: now})
 }
