@@ -37,6 +37,9 @@ type senderIdentityCheck struct {
 
 	verified          bool
 	suspectedImpostor bool
+
+	// reverifyUntil is the time by which a single new connection must clear a name that an earlier connection has made suspect, or 0.
+	reverifyUntil time.Duration
 }
 
 // memberReport is what a member says about its own stream from the leader.
@@ -60,6 +63,9 @@ func (k *senderIdentityCheck) observe(senders []postgres.Walsender, current wal.
 	}
 	if !slices.Equal(pids, k.pids) {
 		*k = senderIdentityCheck{pids: pids, challengeLSN: current, suspectedImpostor: k.suspectedImpostor}
+		if k.suspectedImpostor && len(pids) == 1 {
+			k.reverifyUntil = now + timeout
+		}
 		return len(pids) > 1 || k.suspectedImpostor
 	}
 	// The sender of a broken connection lingers until wal_sender_timeout, but never flushes past challengeLSN.
@@ -166,6 +172,19 @@ func (c *Sync) reportOf(name string) (r memberReport) {
 func (c *Sync) isSuspectedImpostor(name string) bool {
 	for checked, check := range c.senderChecks {
 		if check.suspectedImpostor && strings.EqualFold(checked, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayClearSuspicionSoon reports whether a running member is being verified on a new connection. Its name has usually become
+// suspect only because its agent was down. It stays out of the sync key meanwhile, but commits keep waiting for it, so that they
+// are not acknowledged alone for the length of one verification (invariant I6).
+func (c *Sync) mayClearSuspicionSoon() bool {
+	for name, check := range c.senderChecks {
+		_, isRunning := c.memberByApplicationName(name)
+		if isRunning && check.suspectedImpostor && c.Host.Now() < check.reverifyUntil {
 			return true
 		}
 	}

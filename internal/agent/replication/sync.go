@@ -208,7 +208,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		// suspected impostor could keep acknowledging commits.
 		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
 	}
-	if len(wanted.Active) == 0 && !wanted.Strict && c.shouldAwaitFirstStandby() {
+	if len(wanted.Active) == 0 && !wanted.Strict && (c.shouldAwaitFirstStandby() || c.mayClearSuspicionSoon()) {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return nil
 	}
