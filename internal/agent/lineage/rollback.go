@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -396,6 +397,13 @@ func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyP
 	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.Server.Control.SystemID).Members))
 	for _, m := range r.Store.Members {
 		names = append(names, m.Name)
+	}
+	// A member that began to stream after the last renewal and has lost its key since is known only by its slot.
+	for _, slot := range r.Store.Status.RetainSlots {
+		isKnown := func(name string) bool { return slotname.ForMember(name) == slot }
+		if !isKnown(r.Self.Name) && !slices.ContainsFunc(names, isKnown) {
+			names = append(names, slot)
+		}
 	}
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {

@@ -138,6 +138,9 @@ func whyRecordMayBeOutdated(v View) Cause {
 	case successor != "" && !forced:
 		return causef("the DCS was restored or has lost its keys, and %s has a timeline that no member's copy knows; "+
 			"choose the leader with pgregent failover --candidate NAME --force", successor)
+	case restoredSyncKeyMayBeOutdated(v) && !forced:
+		return causef("the DCS was restored or has lost its keys, and the last leader %s has more WAL than this node; repair that "+
+			"member, "+remedy, v.Lease.Holder, v.Self.Name)
 	case doubt.StateLost && !forced:
 		return causef("the DCS was restored or has lost its keys, and %s; start that member, "+remedy, doubt.Why, v.Self.Name)
 	case doubt.Remaining > 0:
@@ -167,6 +170,16 @@ func memberPromotedAfterRestoredRecord(v View) string {
 		}
 	}
 	return ""
+}
+
+// restoredSyncKeyMayBeOutdated reports whether the holder of a restored record cannot be the leader, and has WAL that this node
+// lacks. The sync key would normally prove that none of it was acknowledged. But a holder whose disk has failed could not save its
+// copy, so the key that was written back may date from before it began to commit alone.
+func restoredSyncKeyMayBeOutdated(v View) bool {
+	holder, _ := PeerByName(v, v.Lease.Holder)
+	end := v.Server.Branch.End
+	hasMoreWAL := holder.End.Timeline == end.Timeline && holder.End.LSN > end.LSN
+	return v.Lease.Restored && v.Cluster.Sync.Leader != "" && holder.Ineligible && hasMoreWAL
 }
 
 // memberWithRecordAtLeast returns a member whose newest lease record is at least as new as given, or "" if there is none.
