@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 )
 
 // TestSampleIsValid checks that a sample needs only a DCS, and that the environment overrides its defaults.
@@ -47,4 +48,11 @@ func TestManagedParametersAreOmitted(t *testing.T) {
 		require.NotContains(t, f.String(), name)
 	}
 	require.Contains(t, f.String(), "work_mem")
+}
+
+func TestArchiveFilterIsRemoved(t *testing.T) {
+	const command = "cp %p '/mnt/wal archive/%f'"
+	f := File{}
+	f.setParameters(map[string]string{"archive_command": archivefilter.WrapArchiveCommand(command)})
+	require.Equal(t, command, f.ensureSection("postgresql.parameters")["archive_command"])
 }

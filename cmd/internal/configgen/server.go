@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -175,7 +176,7 @@ func (f File) setScopeAndLocations(parameters map[string]string, connectedPort u
 }
 
 // setParameters copies the parameters that the agent does not set itself. Commands go into the local section, because
-// they often contain credentials.
+// they often contain credentials. A server that pgregent runs shows them wrapped in the archive filter.
 func (f File) setParameters(parameters map[string]string) {
 	paths := []string{"data_directory", "config_file", "hba_file", "ident_file"}
 	// A user may set these, but the agent also derives them from the current standbys, so a copy would become stale.
@@ -189,7 +190,7 @@ func (f File) setParameters(parameters map[string]string) {
 		case isForced, isManaged, isForbidden, slices.Contains(paths, name), slices.Contains(standbyLists, name):
 		case isProtected && !protected.Accept(value): // the default of the template stays
 		case strings.HasSuffix(name, "_command"):
-			f.ensureSection("postgresql.parameters")[name] = value
+			f.ensureSection("postgresql.parameters")[name] = archivefilter.UnwrapCommand(value)
 		default:
 			f.ensureSection(dynamicParameters)[name] = value
 		}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
@@ -168,10 +169,10 @@ func (a *Archiver) findInterruptibleRestore() pgproc.RecoveryCommand {
 	if err != nil {
 		return pgproc.RecoveryCommand{}
 	}
-	return pgproc.FindRecoveryCommand(postmaster, timelines.FilterScript)
+	return pgproc.FindRecoveryCommand(postmaster, archivefilter.Script)
 }
 
-// interruptRestoreCommand aborts a running restore_command. It signals the wrapper script (timelines.FilterScript), which
+// interruptRestoreCommand aborts a running restore_command. It signals the wrapper script (archivefilter.Script), which
 // then tells the server that the file is missing, and kills the user's command. The script installs its signal handlers
 // before it starts any process.
 func interruptRestoreCommand(command pgproc.RecoveryCommand, signal syscall.Signal) {

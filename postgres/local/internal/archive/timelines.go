@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -111,7 +112,7 @@ func (a *Archiver) isOnForeignTimeline(ctx context.Context, file string) bool {
 	if a.conf.ArchiveAccess().RestoreCommand == "" {
 		return false
 	}
-	err := a.programs.RunShell(ctx, a.dir.Path, "exec /bin/sh "+timelines.FilterScript+" verify %f", "%f", file)
+	err := a.programs.RunShell(ctx, a.dir.Path, "exec /bin/sh "+archivefilter.Script+" verify %f", "%f", file)
 	var exit *exec.ExitError
 	return errors.As(err, &exit) && exit.ExitCode() == timelines.CollisionStatus
 }
@@ -185,7 +186,7 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 		return found
 	}
 	// Some archive tools let another server overwrite a history file. Remove the copy that the wrapper script
-	// (timelines.FilterScript) has cached, so that the check below fetches the file again.
+	// (archivefilter.Script) has cached, so that the check below fetches the file again.
 	_ = os.Remove(a.dir.WALFile(fmt.Sprintf(timelines.ArchivedCopyFormat, uint32(st.Timeline))))
 	if a.isOnForeignTimeline(ctx, st.Timeline.HistoryFileName()) {
 		found = append(found, problem.Problem{

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // shellCommandsSQL returns the shell commands that the server runs in its current role or after a promotion.
@@ -27,7 +27,7 @@ func (m *monitor) findBrokenCommands(ctx context.Context, commands map[string]st
 	broken, ok := fsutil.RunOrAbandon(ctx, func() (broken []feature.BrokenCommand) {
 		defer m.examiningCommands.Unlock()
 		for _, setting := range slices.Sorted(maps.Keys(commands)) {
-			command := timelines.UnwrapCommand(commands[setting])
+			command := archivefilter.UnwrapCommand(commands[setting])
 			err := m.Programs.CheckFirstProgram(ctx, m.Dir.Path, command)
 			suspected := err == nil && setting == "archive_command"
 			if suspected {

@@ -3,6 +3,7 @@ package settings
 import (
 	"maps"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -30,7 +31,7 @@ func (m *Manager) ArchiveAccess() ArchiveAccess {
 }
 
 // installHistoryAndArchiveFilter writes the leader's history files, and routes restore_command and archive_command in f
-// through timelines.FilterScript. The script hides the archive's history files, so that a standby cannot follow a
+// through archivefilter.Script. The script hides the archive's history files, so that a standby cannot follow a
 // timeline that a server outside the cluster has archived.
 func (m *Manager) installHistoryAndArchiveFilter(c *configureCall, f postgresqlConfInputs) error {
 	effective := pgconf.ReadWithIncludes(m.dir.ResolveConfigPath(f.include))
@@ -47,7 +48,7 @@ func (m *Manager) installHistoryAndArchiveFilter(c *configureCall, f postgresqlC
 	pending, _, isBackup := datadir.ReadPendingRecovery(m.dir.Path)
 	restoring := isBackup && !pending.Replica
 	access := ArchiveAccess{
-		RestoreCommand: timelines.UnwrapCommand(effective["restore_command"]),
+		RestoreCommand: archivefilter.UnwrapCommand(effective["restore_command"]),
 		Followed:       restoring || c.settings.FollowArchive,
 	}
 	m.mu.Lock()
@@ -62,12 +63,12 @@ func (m *Manager) installHistoryAndArchiveFilter(c *configureCall, f postgresqlC
 		if restoring && !c.settings.FollowArchive {
 			command = backrest.StrictRestoreCommand(command)
 		}
-		f.recovery["restore_command"] = timelines.WrapRestoreCommand(command)
+		f.recovery["restore_command"] = archivefilter.WrapRestoreCommand(command)
 	}
 	// Wrap archive_command only if it comes from the settings. A wrapped copy of a command from an included file would
 	// override the operator's later edits of that file.
 	if command := f.parameters["archive_command"]; command != "" {
-		f.parameters["archive_command"] = timelines.WrapArchiveCommand(command)
+		f.parameters["archive_command"] = archivefilter.WrapArchiveCommand(command)
 	}
 	return timelines.InstallFilterScript(m.dir, access.RestoreCommand, access.Followed)
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 func TestOnlyOwnArchiveCommandIsFiltered(t *testing.T) {
@@ -18,5 +18,5 @@ func TestOnlyOwnArchiveCommandIsFiltered(t *testing.T) {
 	require.Empty(t, f.parameters)
 	f.parameters["archive_command"] = "own"
 	require.NoError(t, m.installHistoryAndArchiveFilter(&configureCall{}, f))
-	require.Equal(t, timelines.WrapArchiveCommand("own"), f.parameters["archive_command"])
+	require.Equal(t, archivefilter.WrapArchiveCommand("own"), f.parameters["archive_command"])
 }

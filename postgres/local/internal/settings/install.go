@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/startblock"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
@@ -19,7 +20,6 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // configPaths holds the paths of the configuration items that are whole files.
@@ -240,7 +240,7 @@ func (m *Manager) itemsOnDisk(c *configureCall) configItems {
 	}
 	recovery := map[string]string{}
 	for _, line := range pgconf.Parse(string(content)) {
-		line.Value = timelines.UnwrapCommand(line.Value)
+		line.Value = archivefilter.UnwrapCommand(line.Value)
 		switch {
 		case line.Name == "include" || line.Name == "include_if_exists":
 		case line.Name == "hba_file" || line.Name == "ident_file":

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
@@ -89,7 +89,7 @@ func (m *Manager) ReadRecoveryParameters(ctx context.Context) (map[string]string
 			return nil, err
 		}
 		if value != "" {
-			all[name] = timelines.UnwrapCommand(value)
+			all[name] = archivefilter.UnwrapCommand(value)
 		}
 	}
 	return all, nil

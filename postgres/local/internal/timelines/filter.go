@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -24,8 +24,6 @@ import (
 
 // These names and values are shared with filter.sh.
 const (
-	// FilterScript is the name of the script in the data directory.
-	FilterScript = "pgregent_archive.sh"
 	// CollisionStatus is the exit status of the script's verify command for a timeline number that is used twice.
 	CollisionStatus = 3
 	// InterruptSignal makes the script report a missing file as soon as the command has exited, whatever its status.
@@ -41,43 +39,17 @@ const (
 	ArchivedCopyFormat = "pgregent.%08X.archived"
 )
 
-const (
-	restorePrefix = "exec /bin/sh " + FilterScript + " restore %f "
-	archivePrefix = "exec /bin/sh " + FilterScript + " archive %f "
-)
-
 //go:embed filter.sh
 var filterTemplate string
 
-// InstallFilterScript writes FilterScript for a restore_command. followArchive lets the archive supply the history
+// InstallFilterScript writes archivefilter.Script for a restore_command. followArchive lets the archive supply the history
 // files that pg_wal lacks. A running server needs no reload.
 func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
 	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(osproc.ShellQuote(restoreCommand))
 	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
-	_, err := atomicfile.WriteIfChanged(dir.Join(FilterScript), []byte(script), dir.FileMode())
+	_, err := atomicfile.WriteIfChanged(dir.Join(archivefilter.Script), []byte(script), dir.FileMode())
 	return err
 }
 
 // ZeroRestartPointSegment is what PostgreSQL substitutes for %r when it restores a history file. It allows no cleanup.
 const ZeroRestartPointSegment = "000000000000000000000000"
-
-// WrapRestoreCommand returns a restore_command that runs command through FilterScript.
-func WrapRestoreCommand(command string) string {
-	return restorePrefix + osproc.ShellQuote(UnwrapCommand(command))
-}
-
-// WrapArchiveCommand returns an archive_command that runs command through FilterScript.
-func WrapArchiveCommand(command string) string {
-	return archivePrefix + osproc.ShellQuote(UnwrapCommand(command))
-}
-
-// UnwrapCommand reverses WrapRestoreCommand and WrapArchiveCommand, and a backrest.StrictRestoreCommand inside the former.
-// It returns any other value unchanged.
-func UnwrapCommand(value string) string {
-	for _, prefix := range []string{restorePrefix, archivePrefix} {
-		if quoted, ok := strings.CutPrefix(value, prefix+"'"); ok {
-			return backrest.UnwrapRestoreCommand(strings.ReplaceAll(strings.TrimSuffix(quoted, "'"), `'\''`, "'"))
-		}
-	}
-	return value
-}

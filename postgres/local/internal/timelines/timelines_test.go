@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -52,7 +53,7 @@ func TestBypass(t *testing.T) {
 		}
 		since := strconv.FormatInt(time.Now().Add(-c.age).Unix(), 10)
 		require.NoError(t, os.WriteFile(dir.WALFile(BypassMarker), []byte(since+"\n"), 0o600))
-		cmd := exec.CommandContext(t.Context(), "/bin/sh", FilterScript, "restore", "000000010000000000000001", "true")
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", archivefilter.Script, "restore", "000000010000000000000001", "true")
 		cmd.Dir = dir.Path
 		require.Equal(t, c.restores, cmd.Run() == nil, name)
 	}
@@ -62,7 +63,7 @@ func TestCollisionOutlastsOneFailedFetch(t *testing.T) {
 	dir := newDirOnTimeline2(t)
 	archive := func(restoreCommand string) error {
 		require.NoError(t, InstallFilterScript(dir, restoreCommand, false))
-		cmd := exec.CommandContext(t.Context(), "/bin/sh", FilterScript, "archive", "00000002.history", "true")
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", archivefilter.Script, "archive", "00000002.history", "true")
 		cmd.Dir = dir.Path
 		return cmd.Run()
 	}

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // CheckUpgrade implements feature.Upgrader.
@@ -190,7 +190,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 // would collide with those that old backups need. pgBackRest separates versions itself.
 func checkVersionsUseSeparateArchives(inv serverInventory) (blockers []string) {
 	for _, setting := range [][2]string{{"archive_command", inv.ArchiveCommand}, {"restore_command", inv.RestoreCommand}} {
-		name, command := setting[0], timelines.UnwrapCommand(setting[1])
+		name, command := setting[0], archivefilter.UnwrapCommand(setting[1])
 		transfersFiles := strings.Contains(command, "%p") || strings.Contains(command, "%f")
 		separatesVersions := strings.Contains(command, "pgbackrest") || strings.Contains(command, "PG_VERSION")
 		if transfersFiles && !separatesVersions {

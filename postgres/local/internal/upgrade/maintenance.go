@@ -11,12 +11,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 )
 
 // RunPostUpgradeMaintenance implements feature.Upgrader. The steps are in the order of their urgency.
@@ -113,7 +113,7 @@ const managedBackRestScript = "pgregent-pgbackrest.sh"
 
 // backRestCommand returns the command that runs the pgBackRest of an archive_command without options, or nil if there is none.
 func backRestCommand(archiveCommand string) []string {
-	words, _ := cmdline.Split(timelines.UnwrapCommand(archiveCommand))
+	words, _ := cmdline.Split(archivefilter.UnwrapCommand(archiveCommand))
 	if len(words) > 1 && filepath.Base(words[1]) == managedBackRestScript {
 		return []string{words[0], strings.ReplaceAll(words[1], "%%", "%"), "bare"}
 	}
@@ -129,7 +129,7 @@ var stanzaOptionPattern = regexp.MustCompile(`^--(stanza|config|config-path|conf
 // stanzaUpgradeArgs returns the command line that upgrades the stanza of an archive_command, or nil if that is not a plain
 // call of pgBackRest.
 func stanzaUpgradeArgs(archiveCommand string) []string {
-	words, err := cmdline.Split(timelines.UnwrapCommand(archiveCommand))
+	words, err := cmdline.Split(archivefilter.UnwrapCommand(archiveCommand))
 	if err != nil || len(words) == 0 || filepath.Base(words[0]) != "pgbackrest" || !slices.Contains(words, "archive-push") {
 		return nil
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 )
 
 func TestStanzaUpgradeArgs(t *testing.T) {
@@ -18,7 +18,7 @@ func TestStanzaUpgradeArgs(t *testing.T) {
 		"":                  "",
 	} {
 		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(command), " "))
-		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(timelines.WrapArchiveCommand(command)), " "))
+		require.Equal(t, want, strings.Join(stanzaUpgradeArgs(archivefilter.WrapArchiveCommand(command)), " "))
 	}
 }
 
@@ -28,6 +28,6 @@ func TestBackRestCommand(t *testing.T) {
 		"/bin/sh '/a b/pgregent-pgbackrest.sh' push '/data' %p": {"/bin/sh", "/a b/pgregent-pgbackrest.sh", "bare"},
 		"cp %p /archive/%f": nil,
 	} {
-		require.Equal(t, want, backRestCommand(timelines.WrapArchiveCommand(command)))
+		require.Equal(t, want, backRestCommand(archivefilter.WrapArchiveCommand(command)))
 	}
 }
