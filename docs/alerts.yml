@@ -104,7 +104,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: {{ $labels.name }} has no synchronous standby although synchronous_mode is on"
+          summary: "{{ $labels.scope }}: {{ $labels.name }} has no synchronous standby although synchronous_mode is enabled"
           description: >-
             Commits exist only on the primary and are lost if it fails. With synchronous_mode_strict, they block
             instead. Restore a replica. "pgregent list --verbose {{ $labels.scope }}" shows why no member can be a

@@ -1,6 +1,8 @@
 package agent_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Settings that keep commits from waiting despite synchronous_mode are reported.
@@ -68,6 +71,26 @@ func TestNoSyncTagIsReported(t *testing.T) {
 		b.until("the tag is reported", time.Minute, func() bool { return l.reports(problemcode.NoSyncStandby, excluded) })
 		b.writeConfig(config + `,"synchronous_mode_strict":true}`)
 		b.until("the tag is reported in strict mode", time.Minute, func() bool { return l.reports(problemcode.CommitsBlocked, excluded) })
+	})
+}
+
+// The only member of a cluster names the mode that is configured, and advises adding a member.
+func TestOnlyMemberAdvisesAddingOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const config = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"synchronous_mode":"quorum"`
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+
+		b.writeConfig(config + `}`)
+		b.until("the mode is named", time.Minute, func() bool { return l.reports(problemcode.NoSyncStandby, "synchronous_mode is quorum") })
+		b.writeConfig(config + `,"synchronous_mode_strict":true}`)
+		b.until("the remedy is another member", time.Minute, func() bool {
+			return slices.ContainsFunc(l.node.Report().ProblemDetails, func(p problem.Problem) bool {
+				return p.Code == problemcode.CommitsBlocked && strings.HasPrefix(p.Remedy, "add a member")
+			})
+		})
 	})
 }
 

@@ -268,17 +268,18 @@ func (c *Sync) CommitsAreBlocked() bool {
 // absence of standbys.
 func (c *Sync) reportProblems(w syncrep.Target) {
 	var p problem.Problem
+	mode := "synchronous_mode is " + c.Config.SynchronousMode
 	standbysAbsent := len(w.Active) == 0 && !c.shouldAwaitFirstStandby()
 	level := c.Config.Settings.ForRole(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.Server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
 		p.Code = problemcode.SynchronousCommitOff
-		p.Cause = "synchronous_mode is on, but synchronous_commit is " + level + " in the configuration, " +
+		p.Cause = mode + ", but synchronous_commit is " + level + " in the configuration, " +
 			"so a failover can lose commits"
 		p.Remedy = "remove synchronous_commit from postgresql.parameters"
 	case !cluster.WaitsForStandbys(now):
 		p.Code = problemcode.SynchronousCommitOff
-		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
+		p.Cause = mode + ", but synchronous_commit is " + now + " on this server, " +
 			"so a failover can lose commits"
 		p.Remedy = "run `ALTER SYSTEM RESET synchronous_commit` and `SELECT pg_reload_conf()` on this member"
 	case standbysAbsent && w.Strict:
@@ -289,7 +290,7 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	case standbysAbsent:
 		p.Code = problemcode.NoSyncStandby
 		detail, remedy := c.explainAbsentStandbys()
-		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member" + detail
+		p.Cause = mode + ", but no synchronous standby is available, so commits exist only on this member" + detail
 		p.Remedy = remedy
 	case c.acks.Count == 0 && c.Problems.Has(problemcode.NoSyncStandby):
 		// This text remains until setStandbyNames succeeds. The checkpointer makes commits wait, and it does not reload
@@ -305,6 +306,9 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 // explainAbsentStandbys returns a suffix for the cause of a problem that names what excludes members, if anything
 // does, and the way to get a synchronous standby.
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
+	if !slices.ContainsFunc(c.Store.Members, func(m cluster.Member) bool { return m.Name != c.Self.Name }) {
+		return "", "add a member, for example with `pgregent join`, or start one that is stopped"
+	}
 	var excluded, withoutSite []string
 	p := c.crossSitePlacement(c.Self.Site)
 	for _, m := range c.Store.Members {

@@ -224,11 +224,18 @@ func (e *evaluation) checkSyncStandbys() {
 		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name,
 			cause+"; the tag nosync excludes "+abbreviateList(excluded),
 			"remove the tag from a replica's configuration file and reload it, or add a replica")
+	case len(e.Members) == 1:
+		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause, addMemberRemedy)
+	case config.SynchronousNodeCount == 1:
+		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause, "repair or add a replica")
 	default:
 		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause,
 			"repair or add replicas, or lower synchronous_node_count")
 	}
 }
+
+// addMemberRemedy is how a leader without other members gets a synchronous standby.
+const addMemberRemedy = "add a member, for example with `pgregent join`, or start one that is stopped"
 
 // checkUpgradeCutover reports the cutover of a major upgrade in place of its symptoms, and returns whether there is
 // one. The finding remains only if the cutover is overdue, which is an outage like any other; see
@@ -420,8 +427,11 @@ func (e *evaluation) checkLeaderCanCommit() {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		e.addFinding(problemcode.CommitsBlocked, leader.Name, forecast.Why,
-			forecastRemedyOr(forecast, "start a synchronous standby"))
+		remedy := forecastRemedyOr(forecast, "start a synchronous standby")
+		if len(e.Members) == 1 && e.clusterState.Config.SynchronousModeStrict {
+			remedy = addMemberRemedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
+		}
+		e.addFinding(problemcode.CommitsBlocked, leader.Name, forecast.Why, remedy)
 	}
 }
 

@@ -247,7 +247,7 @@ var (
 	// Remedy: Terminate the session that `pgregent check` names, or remove `recovery_min_apply_delay`.
 	ReplayBlocked = define("replay_blocked", warning)
 
-	// `synchronous_mode` is on, but commits exist only on the leader.
+	// `synchronous_mode` is enabled, but commits exist only on the leader.
 	// Remedy: Start or repair a replica, or remove its `nosync` tag. If a standby has already connected, wait for a
 	// running checkpoint to end.
 	NoSyncStandby = define("no_sync_standby", warning)
@@ -281,11 +281,11 @@ var (
 	// Remedy: Correct or remove the setting.
 	SyncStandbyNamesUnmet = define("sync_standby_names_unmet", critical)
 
-	// `synchronous_mode` is on, but commits do not wait for a standby.
+	// `synchronous_mode` is enabled, but commits do not wait for a standby.
 	// Remedy: Remove the `synchronous_commit` setting.
 	SynchronousCommitOff = define("synchronous_commit_off", warning)
 
-	// `synchronous_mode` is on, but the commits of some roles or databases do not wait for a standby.
+	// `synchronous_mode` is enabled, but the commits of some roles or databases do not wait for a standby.
 	// Remedy: If that is not intended, reset it with `ALTER ROLE` or `ALTER DATABASE`.
 	SynchronousCommitOverridden = define("synchronous_commit_overridden", warning)
 )
@@ -893,7 +893,7 @@ var (
 	// Remedy: Read PostgreSQL's log. After signal 9, look for the OOM killer in the kernel log.
 	PostgresCrashed = define("postgres_crashed", note)
 
-	// `synchronous_mode` is on, but a [subscription](docs/tasks/logical-replication.md#subscribe-to-another-server)
+	// `synchronous_mode` is enabled, but a [subscription](docs/tasks/logical-replication.md#subscribe-to-another-server)
 	// does not wait for standbys.
 	// Remedy: Run the printed statement.
 	SubscriptionAsynchronous = define("subscription_asynchronous", warning)
