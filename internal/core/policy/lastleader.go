@@ -120,12 +120,12 @@ func whySwitchoverFailed(v View) string {
 	return fmt.Sprintf("%s did not take over; %s remains the leader", n.Target, v.Self.Name)
 }
 
-// describeWALLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
-// known.
+// describeWALLoss returns a suffix for Decision.Detail that describes the WAL that a candidate lacks, or "" if it is not
+// known to lack any. The promotion can still fetch that WAL with restore_command.
 func describeWALLoss(v View) string {
 	lag := max(missingWALBytes(v), lagBehindLeader(v, v.Server.Branch.End.LSN))
 	if lag == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; %d bytes of the previous leader's WAL did not reach this node and are lost", lag)
+	return fmt.Sprintf("; %d bytes of the previous leader's WAL did not reach this node, and are lost unless the archive has them", lag)
 }
