@@ -279,8 +279,8 @@ groups:
           summary: "{{ $labels.scope }}: the DCS is slow or unreachable from {{ $labels.name }}"
           description: >-
             The 90th percentile of DCS latency exceeds 0.5 s, or no read has succeeded for a minute. Failover is
-            impossible without the DCS. Check the fsync latency and the load of the DCS servers. See docs/etcd.md,
-            consul.md, zookeeper.md or kubernetes.md for recommended settings.
+            impossible without the DCS. Check the fsync latency and the load of the DCS servers. See
+            /usr/share/doc/pgregent/docs/etcd.md, consul.md, zookeeper.md or kubernetes.md for recommended settings.
 
       - alert: PgregentCertificateExpiring
         expr: pgregent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -290,7 +290,7 @@ groups:
           summary: "{{ $labels.scope }}: the certificate in {{ $labels.certificate }} of {{ $labels.name }} expires within two weeks"
           description: >-
             Clients and members that verify the certificate cannot connect once it has expired. Replace it as described
-            in docs/tasks/tls.md.
+            in /usr/share/doc/pgregent/docs/tasks/tls.md.
 
       - alert: PgregentProblemsReported
         expr: pgregent_problems > 0

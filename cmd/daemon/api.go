@@ -21,7 +21,6 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/config/configfile"
-	"github.com/pgregent/pgregent/internal/embedded"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/security/join"
 )
@@ -70,7 +69,7 @@ func serveAPI(c *config.Config, node *ha.Node, joins http.Handler, log *slog.Log
 		}
 	})
 	if c.Embedded != nil {
-		a.server.Handler = refuseRemovedMembers(embedded.NewRevocations(*c.Embedded), a.server.Handler)
+		a.server.Handler = refuseRemovedMembers(*c.Embedded, a.server.Handler)
 	}
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {

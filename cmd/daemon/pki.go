@@ -35,8 +35,8 @@ func (d *daemon) newCertificateRenewer() *pki.Renewer {
 	dir := pki.Dir(c.PKI.Dir)
 	request := func(ctx context.Context) ([]byte, error) {
 		if cert, err := dir.LoadCertificate(); err == nil && time.Now().After(cert.NotAfter) {
-			return nil, errors.New("the certificate of this witness has expired; check the clock, or remove the witness " +
-				"with pgregent member remove, stop it, and run pgregent join --witness with a new token")
+			return nil, fmt.Errorf("the certificate of this witness has expired; check the clock, or remove the witness "+
+				"with pgregent member remove %s, stop it, and run pgregent join --witness with a new token", c.Name)
 		}
 		store, err := d.options.openStore(ctx, c, false, d.log)
 		if err != nil {

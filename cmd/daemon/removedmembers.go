@@ -14,12 +14,12 @@ import (
 const streamCheckInterval = 2 * time.Second
 
 // refuseRemovedMembers refuses every request that comes with the certificate of a member that was removed from the embedded DCS.
-func refuseRemovedMembers(revocations *embedded.Revocations, next http.Handler) http.Handler {
+func refuseRemovedMembers(c embedded.Config, next http.Handler) http.Handler {
+	revocations := embedded.NewRevocations(c)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, isMember := memberIdentityOf(r)
 		if isMember && revocations.IsRevoked(caller) {
-			http.Error(w, "this certificate of "+caller.Name+" does not belong to a current member; run pgregent member rejoin",
-				http.StatusForbidden)
+			http.Error(w, embedded.RefusalOfFormerMember(c, caller), http.StatusForbidden)
 			return
 		}
 		if caller.Witness {

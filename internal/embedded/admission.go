@@ -101,7 +101,7 @@ func AdmitSelf(ctx context.Context, c Config, dir pki.Dir, urls []string) error 
 		return err
 	}
 	if slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.Name == id.Name }) {
-		return fmt.Errorf("%w: %s; if that is this member, just start it, or else run pgregent member remove first",
+		return fmt.Errorf("%w: %s; if that is this member, just start it, or else run pgregent member remove %[2]s first",
 			ErrNameInUse, id.Name)
 	}
 	return client.Admit(ctx, id)

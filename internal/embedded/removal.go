@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // ErrRemoved reports that the member was removed from the etcd cluster.
@@ -24,12 +25,39 @@ var ErrRemoved = errors.New("this member was removed from the cluster")
 const confirmRemovalTimeout = time.Second
 
 func removedError(c Config) error {
-	remedy := "run pgregent member rejoin"
+	return fmt.Errorf("%w, so %s does not start; to use this machine again, %s", ErrRemoved, c.Name, RejoinRemedy(c))
+}
+
+// RejoinRemedy says how the local member joins the cluster again. It names the members that it knew before its removal.
+func RejoinRemedy(c Config) string {
 	if c.Witness {
+		return witnessRejoinRemedy
+	}
+	var servers []string
+	for _, url := range OtherClientURLs(c) {
+		servers = append(servers, strings.TrimPrefix(url, URL("")))
+	}
+	switch len(servers) {
+	case 0:
+		return rejoinRemedyPrefix + "HOST:PORT, with the address of the embedded DCS on a running member"
+	case 1:
+		return rejoinRemedyPrefix + servers[0]
+	}
+	return fmt.Sprintf("%s%s (if that member is down, use %s)", rejoinRemedyPrefix, servers[0], strings.Join(servers[1:], " or "))
+}
+
+// RefusalOfFormerMember returns the message with which the local member c refuses the certificate of a caller that is no
+// longer a member. It says how the caller joins again.
+func RefusalOfFormerMember(c Config, caller pki.Identity) string {
+	remedy := rejoinRemedyPrefix + c.ConnectAddress
+	if caller.Witness {
 		remedy = witnessRejoinRemedy
 	}
-	return fmt.Errorf("%w, so %s does not start; to use this machine again, %s", ErrRemoved, c.Name, remedy)
+	return "this certificate of " + caller.Name + " does not belong to a current member; " + remedy
 }
+
+// rejoinRemedyPrefix says how a data member joins again. The address of a running member follows it.
+const rejoinRemedyPrefix = "run pgregent member rejoin --server "
 
 // witnessRejoinRemedy says how a witness joins again. It lacks the CA's key, with which a data member admits itself.
 const witnessRejoinRemedy = "run pgregent join --witness with a new token"

@@ -93,7 +93,11 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	voters = slices.DeleteFunc(voters, func(m EtcdMember) bool { return m.Name == r.Member })
 	plan.hasOtherVoters = len(voters) > 0
 	if plan.hasOtherVoters && r.Machine.HasQuorum(ctx) {
-		return plan, errorBeforeAnyChange(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove")
+		name := "NAME"
+		if len(r.Lost) == 1 {
+			name = r.Lost[0]
+		}
+		return plan, errorBeforeAnyChange(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove %s", name)
 	}
 	known := cluster.FromSnapshot(r.Machine.LastKnownKeys(ctx))
 	peers := slices.DeleteFunc(known.KnownMembers(true), func(m cluster.Member) bool { return m.Name == r.Member })

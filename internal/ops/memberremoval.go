@@ -60,8 +60,8 @@ func (r MemberRemoval) plan(ctx context.Context) (RemovalPlan, State, error) {
 		}
 	} else if _, isEmbedded := s.Snapshot.Item(cluster.KeyDCSVoters); isEmbedded {
 		// Without its slot but with its vote, the member would count against the quorum and no longer be reported.
-		return RemovalPlan{}, s, r.refuse(errors.New("the cluster uses the embedded DCS, whose members cannot be changed " +
-			"from here; run pgregent member remove on a data member"))
+		return RemovalPlan{}, s, r.refuse(fmt.Errorf("the cluster uses the embedded DCS, whose members cannot be changed "+
+			"from here; run pgregent member remove %s on a data member", r.Member))
 	}
 
 	// The key of a member outlives its agent by up to ttl, even after a graceful stop.

@@ -101,6 +101,7 @@ func TestMemberRemovalRefusals(t *testing.T) {
 		{"pg3", "removal is in progress", func(f *removalFixture) { f.putRemoval("pg4") }},
 		{"pg3", "switchover", func(f *removalFixture) { f.put("failover", `{"leader":"pg1"}`) }},
 		{"pg3", "embedded DCS", func(f *removalFixture) { f.put(cluster.KeyDCSVoters, "{}") }},
+		{"pg3", "member remove pg3 on", func(f *removalFixture) { f.put(cluster.KeyDCSVoters, "{}") }},
 		{"pg3", "has rejoined", func(f *removalFixture) { f.beforeCommit = func() { f.put("members/pg3", "{}") } }},
 		{"pg3", "still streaming from pg1", func(f *removalFixture) { f.streams = []string{"pg3"} }},
 	} {

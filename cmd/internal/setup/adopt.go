@@ -81,7 +81,8 @@ func (m *machine) inspectStandaloneServer(ctx context.Context) (*standaloneServe
 		// Its manager would restart the server or promote a replica, which leads to two primaries.
 		for _, name := range []string{"patroni.dynamic.json", "postgresql.base.conf"} {
 			if _, err := os.Stat(filepath.Join(s.dataDir, name)); err == nil {
-				return fmt.Errorf("it contains %s, so Patroni or pgregent manages it; see docs/tasks/replace-patroni.md", name)
+				return fmt.Errorf("it contains %s, so Patroni or pgregent manages it; "+
+					"see /usr/share/doc/pgregent/docs/tasks/replace-patroni.md", name)
 			}
 		}
 		if err := s.connect(ctx, m.account.name); err != nil {

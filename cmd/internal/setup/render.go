@@ -78,7 +78,8 @@ func (f configFile) writeIdentity(w *yamlFileWriter) {
 		command = "init"
 	}
 	w.write(`# The configuration of one %s, written by pgregent %s. Only "member set-address" and "dcs move" change it.
-# After editing it, run "pgregent validate" and "pgregent reload". docs/reference/settings.md explains every setting.
+# After editing it, run "pgregent validate" and "pgregent reload".
+# /usr/share/doc/pgregent/docs/reference/settings.md explains every setting.
 # Settings that apply to all members are in the DCS: see "pgregent show-config" and "pgregent edit-config".
 `, kind, command)
 	w.write(`
@@ -164,7 +165,7 @@ func (f configFile) writeSizing(w *yamlFileWriter) {
 		return
 	}
 	w.write(`  # The size of this machine. It determines shared_buffers, max_wal_size and a few other parameters, unless they are set
-  # below or with "pgregent edit-config". See docs/reference/defaults.md.
+  # below or with "pgregent edit-config". See /usr/share/doc/pgregent/docs/reference/defaults.md.
   sizing:
 `)
 	w.block(4, sizes)

@@ -233,7 +233,8 @@ func (g *Guard) UnresponsiveRemedy() string {
 }
 
 // DegradedRemedy is the remedy for problemcode.FenceDegraded.
-const DegradedRemedy = "provide the missing prerequisite (see docs/internals/arguments.md) and restart the agent and PostgreSQL"
+const DegradedRemedy = "provide the missing prerequisite (see /usr/share/doc/pgregent/docs/internals/arguments.md) " +
+	"and restart the agent and PostgreSQL"
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
 func (g *Guard) logFenceMechanisms(st guardapi.State) {

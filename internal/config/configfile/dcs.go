@@ -58,7 +58,7 @@ func (f *File) CheckExactlyOneDCS() error {
 
 // EtcdV2Caution follows every remedy for etcd's API v2. Members on different APIs do not see each other's leader.
 const EtcdV2Caution = "API v2 and v3 have separate keys, so stop all members before you change the first one " +
-	"(docs/etcd.md, \"Moving from API v2\")"
+	"(/usr/share/doc/pgregent/docs/etcd.md, \"Moving from API v2\")"
 
 // ErrEtcdV2Section rejects the section etcd.
 var ErrEtcdV2Section = errors.New(`etcd is not supported: it selects API v2; replace the line "etcd:" with "etcd3:" ` +

@@ -33,7 +33,7 @@ func (m *Member) SetAddress(ctx context.Context, host string) (previous string, 
 	switch {
 	case m.file.IsWitness():
 		return "", newError(admin.ErrRejected, "a witness cannot issue itself a certificate; remove it with pgregent "+
-			"member remove, and join again")
+			"member remove %s, and join again", m.Name())
 	case m.file.PKI.Dir == "":
 		return "", newError(ErrNoPKI, "the member has no pki section; change the addresses in its configuration file, "+
 			"and replace its certificates")

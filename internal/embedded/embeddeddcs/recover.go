@@ -74,7 +74,7 @@ func (m *Member) checkCanRecoverDCS() error {
 	case m.file.IsWitness():
 		return newError(admin.ErrRejected, "a witness has no data; use a member with PostgreSQL, or restore a backup")
 	case embedded.IsMarkedRemoved(*m.etcd):
-		return newError(admin.ErrRejected, "%w, which continues elsewhere; run pgregent member rejoin", embedded.ErrRemoved)
+		return newError(admin.ErrRejected, "%w, which continues elsewhere; %s", embedded.ErrRemoved, embedded.RejoinRemedy(*m.etcd))
 	}
 	return nil
 }

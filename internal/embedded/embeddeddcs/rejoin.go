@@ -70,7 +70,7 @@ func (m *Member) voterURLsToJoin(ctx context.Context, client *embedded.Client) (
 	}
 	if listed, ok := members.Find(m.Name()); ok {
 		return nil, newError(admin.ErrRejected, "the DCS still has a member %s at %s; if that is this member, just start it, "+
-			"or else run pgregent member remove first", m.Name(), strings.Join(listed.ClientURLs, ", "))
+			"or else run pgregent member remove %[1]s first", m.Name(), strings.Join(listed.ClientURLs, ", "))
 	}
 	return members.Voters().ClientURLs(), nil
 }

@@ -273,6 +273,7 @@ func TestUnacceptableCandidates(t *testing.T) {
 	for _, name := range []string{"pg1", "PG1", "stopped", "db-1"} {
 		c.requireRefused(token, newCandidate(t, name), "is taken")
 	}
+	c.requireRefused(token, newCandidate(t, "PG1"), "member remove pg1 first")
 	c.requireRefused(token, newCandidate(t, "../pg2"), "--name")
 
 	wiped := newCandidate(t, "pg2")

@@ -165,9 +165,11 @@ func (a *joinAttempt) checkUnique(reg *tokenRegistry) error {
 	for _, m := range a.cluster.Etcd {
 		names = append(names, m.Name)
 	}
-	if slices.ContainsFunc(names, conflicts) {
-		return refusef("the name %s is taken by a member of cluster %s; choose another with --name, or, to replace that "+
-			"member, run pgregent member remove first", c.Name, a.cluster.Scope)
+	for _, name := range slices.Backward(names) { // The remedy names a slot only if the member's own name is unknown.
+		if conflicts(name) {
+			return refusef("the name %s is taken by a member of cluster %s; choose another with --name, or, to replace that "+
+				"member, run pgregent member remove %s first", c.Name, a.cluster.Scope, name)
+		}
 	}
 	for _, m := range a.cluster.Etcd {
 		if m.Peer == c.Address(EtcdPeer) && m.Name != "" {

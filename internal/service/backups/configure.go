@@ -185,14 +185,19 @@ func checkCluster(c cluster.Cluster, s protected.Settings) error {
 	if c.HasPatroniMember() {
 		return refuse("a member runs Patroni, which would not archive to the repository; migrate it first")
 	}
-	const remedy = "every member must be checked, so start it or run `pgregent member remove NAME`"
 	if why := planned.WhyAnyMemberDown(c); why != "" && s.Backups == nil {
-		return refuse("%s; %s", why, remedy)
+		return refuse("%s; every member must be checked, so repair it first", why)
 	}
 	for _, slot := range c.Status.RetainSlots {
-		if !slices.ContainsFunc(c.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot }) {
-			return refuse("member %s is down; %s", slot, remedy)
+		ownsSlot := func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot }
+		if slices.ContainsFunc(c.Members, ownsSlot) {
+			continue
 		}
+		name, known := slot, c.KnownMembers(true)
+		if i := slices.IndexFunc(known, ownsSlot); i >= 0 {
+			name = known[i].Name
+		}
+		return refuse("member %s is down; every member must be checked, so start it or run `pgregent member remove %[1]s`", name)
 	}
 	if s.Backups != nil && !s.Backups.ReadOnly {
 		return nil // The backups' own settings already take precedence.

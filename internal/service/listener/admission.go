@@ -303,7 +303,8 @@ func (a *admission) predictRefusal(rules []pghba.Rule, source netip.Addr) proble
 				Cause: fmt.Sprintf("the proxy refuses some clients, because the pg_hba rule %q could give them more access "+
 					"from this member's address than they have from their own", text),
 				Remedy: "make pg_hba treat the clients' addresses like the members' and reload PostgreSQL (see " +
-					"docs/tasks/member-proxy.md), or accept the risk by listing the clients in proxy.exempt_networks"}
+					"/usr/share/doc/pgregent/docs/tasks/member-proxy.md), " +
+					"or accept the risk by listing the clients in proxy.exempt_networks"}
 		}
 	}
 	return problem.Problem{}

@@ -154,8 +154,7 @@ func (a *accessControl) checkMemberOrJoining(ctx context.Context, caller pki.Ide
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "cannot verify that %s is a member: %v", caller.Name, err)
 	case !admitted:
-		return status.Errorf(codes.PermissionDenied, "this certificate of %s does not belong to a current member; "+
-			"run pgregent member rejoin", caller.Name)
+		return status.Error(codes.PermissionDenied, embedded.RefusalOfFormerMember(a.config, caller))
 	}
 	return nil
 }

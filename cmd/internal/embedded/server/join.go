@@ -57,7 +57,7 @@ func requestRejoinIfListed(ctx context.Context, c embedded.Config) error {
 		return err
 	}
 	if !slices.ContainsFunc(members, func(m embedded.Member) bool { return slices.Contains(m.PeerURLs, c.PeerURL()) }) {
-		return fmt.Errorf("the cluster has no member at %s; run pgregent member rejoin", c.PeerURL())
+		return fmt.Errorf("the cluster has no member at %s; %s", c.PeerURL(), embedded.RejoinRemedy(c))
 	}
 	return embedded.WriteStartRequest(c, embedded.StartRequest{Action: embedded.ActionJoin})
 }
@@ -135,7 +135,7 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 			}
 			log.Info("removed the previous member at this address", zap.String("member_id", fmt.Sprintf("%x", m.ID)))
 		case sameAddress || m.Name == c.Name:
-			return "", fmt.Errorf("the cluster already has the member %s at %s; remove it with pgregent member remove",
+			return "", fmt.Errorf("the cluster already has the member %s at %s; remove it with pgregent member remove %[1]s",
 				m.Name, strings.Join(m.PeerURLs, ", "))
 		}
 	}
