@@ -76,7 +76,7 @@ pgregent detach /etc/pgregent/pg1.yml`,
 
 	"pgregent list": `
 pgregent list
-# Also show fencing, durability and the expected failover time.
+# Also show fencing, durability and the failover forecast.
 pgregent list --verbose
 # Refresh every 5 seconds.
 pgregent list --watch 5`,

@@ -41,11 +41,9 @@ type CheckResult struct {
 type Failover struct {
 	Possible  bool   `json:"possible"`
 	Candidate string `json:"candidate,omitempty"`
-	// OutageSeconds is the approximate longest interruption of writes.
-	OutageSeconds float64 `json:"outage_seconds,omitempty"`
 	// OtherCandidates names the standbys that may be promoted instead of Candidate under a write load.
 	OtherCandidates []string `json:"other_candidates,omitempty"`
-	// ReplayBacklogBytes is the most WAL that one of the candidates must replay. OutageSeconds excludes the time for it.
+	// ReplayBacklogBytes is the most WAL that one of the candidates must replay.
 	ReplayBacklogBytes int64 `json:"replay_backlog_bytes,omitempty"`
 	// MayLoseCommits reports whether acknowledged commits can be lost. LagBytes is the WAL that Candidate lacks now.
 	MayLoseCommits bool  `json:"may_lose_commits"`
@@ -200,8 +198,7 @@ func (r CheckResult) describeFailover() string {
 	if redundancy := predicted.DescribeRedundancy(); redundancy != "" {
 		loss += "; " + redundancy
 	}
-	return fmt.Sprintf("%s would take over within %.1f s%s; %s", predicted.DescribeLeader(), f.OutageSeconds,
-		predicted.DescribeReplay(), loss)
+	return fmt.Sprintf("%s would take over%s; %s", predicted.DescribeLeader(), predicted.DescribeReplay(), loss)
 }
 
 // describeVerifications says how much data a deep check has read.

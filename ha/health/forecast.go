@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
 // LostDCS stands for the DCS in a list of lost members or sites, unless one of them has this name.
@@ -14,10 +13,11 @@ const LostDCS = "dcs"
 type Forecast struct {
 	Lost   []string // the failed members, sorted
 	Leader string   // the resulting leader; empty if there is none
-	// Writes reports whether commits succeed afterwards. Outage is the approximate longest interruption of writes, or 0
-	// if there is none.
+	// Writes reports whether commits succeed afterwards.
 	Writes bool
-	Outage time.Duration
+	// Interrupted reports whether writes stop and then resume without an operator. That is so after a failover, while a
+	// failed synchronous standby is replaced, and while the leader's PostgreSQL is starting. In the last case, Writes is false.
+	Interrupted bool
 	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
 	// bytes that Leader currently lacks.
 	Loses bool
@@ -26,7 +26,7 @@ type Forecast struct {
 	// one will have the most WAL. Lacks and UnreadySlots then describe the worst case among them and Leader.
 	OtherCandidates []string
 	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
-	// promotion, or 0 if that is negligible. Outage does not include the time for it.
+	// promotion, or 0 if that is negligible.
 	ReplayBacklog int64
 	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
 	UnreadySlots []string
@@ -39,9 +39,10 @@ type Forecast struct {
 	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
 	// because their replay is delayed or paused.
 	HeldStandbys []string
-	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
-	Why      string
-	Remedies []string
+	// Why explains what prevents writes, and is empty if nothing does.
+	Why string
+	// BrokenLinks describes the failed connections that Why names, such as "between pg2 and pg3". It is empty if there are none.
+	BrokenLinks string
 }
 
 // DescribeLeader returns the name of Leader, followed by OtherCandidates if there are any.
@@ -52,18 +53,15 @@ func (f Forecast) DescribeLeader() string {
 	return fmt.Sprintf("%s (or %s, whichever has the most WAL)", f.Leader, strings.Join(f.OtherCandidates, " or "))
 }
 
-// DescribeOutage returns Outage, followed by DescribeReplay.
-func (f Forecast) DescribeOutage() string { return f.Outage.String() + f.DescribeReplay() }
-
-// DescribeReplay returns a phrase about ReplayBacklog to append to the length of the outage, or "" if there is none.
+// DescribeReplay returns a phrase about ReplayBacklog to append to a clause about the promotion, or "" if there is none.
 func (f Forecast) DescribeReplay() string {
 	switch {
 	case f.ReplayBacklog == 0:
 		return ""
 	case len(f.OtherCandidates) > 0:
-		return fmt.Sprintf(" plus the time to replay up to %d MB of WAL", f.ReplayBacklog>>20)
+		return fmt.Sprintf(" after replaying up to %d MB of WAL", f.ReplayBacklog>>20)
 	}
-	return fmt.Sprintf(" plus the time to replay %d MB of WAL", f.ReplayBacklog>>20)
+	return fmt.Sprintf(" after replaying %d MB of WAL", f.ReplayBacklog>>20)
 }
 
 // DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.

@@ -56,7 +56,6 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 				f := clientForecast(t, b, leader.name)
 				require.Empty(t, f.Leader)
 				require.Contains(t, f.Why, "memory: connection", "the DCS's own error")
-				require.Len(t, f.Remedies, 1)
 				f = clientForecast(t, b, b.others()[0].name)
 				require.Equal(t, leader.name, f.Leader, "failsafe mode keeps the leader running")
 				f = clientForecast(t, b, b.others()[0].name, b.others()[1].name)

@@ -34,7 +34,7 @@ func TestForecastWithoutInodes(t *testing.T) {
 		f := forecastWithFull(standbys...)
 		require.False(t, f.Writes)
 		require.Empty(t, f.Leader)
-		require.NotEmpty(t, f.Remedies)
+		require.NotEmpty(t, f.Why)
 		require.True(t, forecastWithFull().Writes)
 	})
 }

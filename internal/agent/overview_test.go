@@ -39,7 +39,7 @@ func TestOverview(t *testing.T) {
 			} else {
 				require.Empty(t, m.Upstream)
 				require.Positive(t, m.LeaseLeft)
-				require.Contains(t, m.IfLost, " is promoted within ")
+				require.Contains(t, m.IfLost, " is promoted, and ")
 			}
 		}
 		again := func() rest.Overview {
@@ -111,7 +111,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 			}
 		}
 		require.Equal(t, next.name+" is the leader according to the DCS but is unreachable; if it has failed, "+
-			b.others()[0].name+" will be promoted within 8.5s", after.Summary)
+			b.others()[0].name+" will be promoted", after.Summary)
 		require.Equal(t, before.Outages[0].Why, after.Outages[0].Why)
 		require.Equal(t, before.Outages[0].Phases, after.Outages[0].Phases)
 		require.Equal(t, []string{next.name}, after.MissingEvents, "something new may be missing")
@@ -133,7 +133,7 @@ func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, unreachable.name+" is the leader according to the DCS but is unreachable. "+
 				"If it has failed, no member can be promoted: "+
-				"failover is impossible without a working DCS; to fix: restore the DCS", o.Summary)
+				"failover is impossible without a working DCS", o.Summary)
 			require.Empty(t, o.Outages)
 			require.Equal(t, unreachable.name, o.Leader)
 			require.False(t, o.AcceptsWrites)

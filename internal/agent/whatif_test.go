@@ -37,7 +37,7 @@ func TestNodeMethods(t *testing.T) {
 		f, err = node.WhatIf(t.Context(), all[0].Name)
 		require.NoError(t, err)
 		require.Equal(t, v.Self.Name, f.Leader)
-		require.Zero(t, f.Outage)
+		require.False(t, f.Interrupted)
 		_, err = node.WhatIf(t.Context(), "c")
 		require.ErrorContains(t, err, `"c" is not a member`)
 
@@ -66,14 +66,14 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		l, left, gone := b.leader(), b.others()[0], b.others()[1]
 		snap, err := l.store.Read(t.Context())
 		require.NoError(t, err)
-		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return i.Key == "members/"+gone.name })
-		f, err := forecast.WhatIf(snap, []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())},
-			{Member: l.name, Status: l.node.Report().PeerStatus(time.Now())}}, l.name)
-		require.NoError(t, err)
-		require.False(t, f.Writes)
-		require.Equal(t, []string{"bring " + l.name + " back online", "bring " + gone.name + " back online",
-			"make sure that PostgreSQL is not running on " + l.name + ", then set failsafe_mode to false " +
-				"(pgregent edit-config --force -s failsafe_mode=false)"}, f.Remedies)
+		expired := []string{"leader", "members/" + l.name, "members/" + gone.name}
+		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return slices.Contains(expired, i.Key) })
+		statuses := []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())}}
+		remedies := forecast.Remedies(snap, statuses, false)
+		require.Len(t, remedies, 3)
+		require.ElementsMatch(t, []string{"bring " + l.name + " back online", "bring " + gone.name + " back online"}, remedies[:2])
+		require.Equal(t, "make sure that PostgreSQL is not running on "+l.name+", then set failsafe_mode to false "+
+			"(pgregent edit-config --force -s failsafe_mode=false)", remedies[2])
 	})
 }
 

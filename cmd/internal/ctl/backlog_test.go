@@ -11,10 +11,10 @@ func TestReplayBacklogIsShown(t *testing.T) {
 	responses["pg2 /patroni"] = `{"state":"running","role":"replica","timeline":1,` +
 		`"xlog":{"received_location":734003200,"replayed_location":76546048},"pgregent":{"version":"1"}}`
 	run := program(t, responses)
-	require.Contains(t, run("whatif"), "up to 8.5 s plus the time to replay 627 MB of WAL\n")
+	require.Contains(t, run("whatif"), "Replay backlog: up to 627 MB of WAL")
 	require.Contains(t, run("whatif", "-f", "json"), "657457152")
 	all := run("explain")
 	require.Contains(t, all, "Replay backlog: 627 MB")
-	require.Contains(t, all, "takes up to 8.5s plus the time to replay 627 MB")
-	require.Contains(t, all, "within 8.5s plus the time to replay 627 MB")
+	require.Contains(t, all, "would be promoted after replaying 627 MB")
+	require.Contains(t, all, "is promoted after replaying 627 MB")
 }

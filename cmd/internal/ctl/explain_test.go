@@ -21,8 +21,8 @@ func TestExplain(t *testing.T) {
 	all := runCommand("explain")
 	for _, part := range []string{
 		"\nCluster demo\n  Leader:         pg1\n",
-		"  Leader failure: failover to pg2 takes up to 8.5s",
-		"\npg1 (leader, running)\n  If it fails:    pg2 is promoted within 8.5s",
+		"  Leader failure: pg2 would be promoted; the failover waits for the lease to expire",
+		"\npg1 (leader, running)\n  If it fails:    pg2 is promoted, and",
 		"\npg2 (replica, streaming)\n  Lag:            1000 bytes\n  Candidate:      would be promoted",
 		"\nNo outages are recorded.\n",
 	} {

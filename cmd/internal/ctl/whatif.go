@@ -17,7 +17,7 @@ import (
 func (a *app) whatIfCommand() *cobra.Command {
 	var lost, lostSites []string
 	var format string
-	c := a.newReadOnlyCommand("whatif", "Predict the new leader, the outage and the data loss if members fail",
+	c := a.newReadOnlyCommand("whatif", "Predict the new leader and the data loss if members fail",
 		func(ctx context.Context, s *session) error {
 			switch {
 			case len(lostSites) == 0:
@@ -75,38 +75,25 @@ func (s *session) printFailureForecasts(ctx context.Context, cases []string, for
 // printForecast prints the verdict for one case, followed by the details.
 func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailureScenario(f.Lost)
-	leaderIsStarting := f.Leader == s.status.Leader && s.leaderIsStarting()
-	resumesByItself := !f.Writes && len(f.Remedies) == 0
 	switch {
-	case leaderIsStarting && resumesByItself:
+	case !f.Writes && f.Interrupted:
 		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but is still starting")
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printLabeledLine("Leader", cmp.Or(f.Leader, "none"))
 	case f.Leader != s.status.Leader:
 		a.printVerdict(yellow, "FAILOVER", condition+", "+f.DescribeLeader()+" is promoted")
-	case f.Outage > 0:
+	case f.Interrupted:
 		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but writes stop for a while")
 	default:
 		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
 	}
-	switch {
-	case f.Writes && f.Leader != s.status.Leader && len(s.status.Sites()) > 1:
-		a.printLabeledLine("Write outage", fmt.Sprintf("%v s%s, plus the round trips between sites and any election in the DCS",
-			f.Outage.Seconds(), f.DescribeReplay()))
-	case f.Writes && f.Outage > 0:
-		a.printLabeledLine("Write outage", fmt.Sprintf("up to %v s%s", f.Outage.Seconds(), f.DescribeReplay()))
-	case f.Writes:
-		a.printLabeledLine("Write outage", "none")
+	if f.ReplayBacklog > 0 {
+		a.printLabeledLine("Replay backlog", fmt.Sprintf("up to %d MB of WAL before the promotion", f.ReplayBacklog>>20))
 	}
 	a.printLabeledLine("Data loss", dataLoss)
 	a.printLabeledLine("Redundancy", f.DescribeRedundancy())
 	a.printLabeledLine("Cause", f.Why)
-	label := "Remedy"
-	for _, remedy := range f.Remedies {
-		a.printLabeledLine(label, remedy)
-		label = "Alternative"
-	}
 }
 
 // describeFailureScenario returns a clause such as "if the DCS and pg1 fail".
@@ -137,15 +124,10 @@ func forecastTable(forecasts []health.Forecast, format string) table {
 		}
 		return each
 	}
-	t := table{columns: []string{"Lost", "Leader", "Outage", "Writes", "Commits", "Why", "Remedies",
-		"Other candidates", "Replay backlog"}}
+	t := table{columns: []string{"Lost", "Leader", "Interrupted", "Writes", "Commits", "Why", "Other candidates", "Replay backlog"}}
 	for _, f := range forecasts {
-		var outage any
-		if f.Writes {
-			outage = f.Outage.Seconds()
-		}
 		t.rows = append(t.rows,
-			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, describeDataLoss(f), f.Why, list(f.Remedies, "; "),
+			[]any{list(f.Lost, ", "), f.Leader, f.Interrupted, f.Writes, describeDataLoss(f), f.Why,
 				list(f.OtherCandidates, ", "), f.ReplayBacklog})
 	}
 	return t

@@ -91,22 +91,20 @@ func TestWhatIf(t *testing.T) {
 	var rows []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(runCommand("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
 	require.Equal(t, []map[string]any{
-		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
+		{"Lost": []any{"pg1"}, "Leader": "pg2", "Interrupted": true, "Writes": true, "Why": "",
 			"Commits":          "commits that pg2 has not received (currently 1000 bytes of WAL)",
 			"Other candidates": []any{}, "Replay backlog": 0.0},
-		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Outage": nil, "Writes": false, "Commits": "",
-			"Why": "no other member is reachable", "Remedies": []any{"bring pg1 back online", "bring pg2 back online"},
+		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Interrupted": false, "Writes": false, "Commits": "",
+			"Why":              "no other member is reachable",
 			"Other candidates": []any{}, "Replay backlog": 0.0},
 	}, rows)
 	require.Equal(t, `FAILOVER: if pg1 fails, pg2 is promoted.
-  Write outage:   up to 8.5 s
   Data loss:      commits that pg2 has not received (currently 1000 bytes of WAL)
 
 OK: if pg2 fails, pg1 remains the leader.
-  Write outage:   none
   Data loss:      none
 `, runCommand())
-	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Remedy: .*pg1.*\n  Alternative: .*pg2`, runCommand("--lost", "pg1,pg2"))
+	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Cause: +no other member is reachable\n$`, runCommand("--lost", "pg1,pg2"))
 	require.Regexp(t, "^OUTAGE: if the DCS fails, ", runCommand("--lost", "dcs"))
 	require.Contains(t, runCommand("--lost", "pg3"), `"pg3" is not a member`)
 }
@@ -120,7 +118,7 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	}
 
 	run := withVoters(`{"voters":["pg1","pg2"]}`)
-	require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)needs 2 of its 2 votes(?s:.*)dcs\s+recover`, run("whatif", "--lost", "pg1"))
+	require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)needs 2 of its 2 votes`, run("whatif", "--lost", "pg1"))
 	require.Regexp(t, `^OUTAGE: if pg2 fails, `, run("whatif", "--lost", "pg2"))
 	require.Contains(t, run("list"), "does not survive the loss of either machine")
 
@@ -145,7 +143,7 @@ func TestForecastWithFailedEtcd(t *testing.T) {
 	}
 	for _, details := range []string{`{"code":"embedded_etcd_down"}`, `{"code":"disk_failed","subject":"etcd"}`} {
 		run := withProblem(details)
-		require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)bring pg1 back(?s:.*)etcd on pg2`, run("whatif", "--lost", "pg1"), details)
+		require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)without\s+pg1\s+and\s+pg2`, run("whatif", "--lost", "pg1"), details)
 		require.Regexp(t, `^OK: if pg2 fails`, run("whatif", "--lost", "pg2"), details)
 		require.Contains(t, run("list"), "does not survive the loss of pg1 or w", details)
 	}
@@ -190,5 +188,5 @@ func TestWhatIfAsksMembersForBrokenLinks(t *testing.T) {
 	require.Regexp(t, "^OK: ", program(t, responses)("whatif", "--lost", "w"))
 	responses["pg1 /probes"] = `{"member":"pg1","results":[{"kind":"api","target":"pg2","outcome":"failed"}]}`
 	responses["pg2 /probes"] = `{"member":"pg2","results":[{"kind":"api","target":"pg1","outcome":"failed"}]}`
-	require.Regexp(t, "^OUTAGE: (?s:.*)repair the network between pg1 and pg2", program(t, responses)("whatif", "--lost", "w"))
+	require.Regexp(t, "^OUTAGE: (?s:.*)connections fail between pg1 and pg2", program(t, responses)("whatif", "--lost", "w"))
 }

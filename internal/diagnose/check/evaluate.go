@@ -262,7 +262,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	leader := e.clusterState.Leader.Name
 	predicted := e.forecast(leader)
 	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
-		OutageSeconds: predicted.Outage.Seconds(), MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
+		MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
 		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
 		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
@@ -275,7 +275,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	e.checkLeaderCanCommit()
 
 	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag; " +
-		"`pgregent explain` shows what each one needs"
+		"`pgregent explain` shows why each one is ineligible"
 	switch {
 	case e.clusterState.Config.Pause:
 		failover = &Failover{Obstacle: "the cluster is paused"}
@@ -401,14 +401,13 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
 		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
-			fmt.Sprintf("wait up to %s for %s to take over; if it does not, run `pgregent explain`",
-				f.DescribeOutage(), f.DescribeLeader()))
+			fmt.Sprintf("wait for %s to take over%s; if it does not, run `pgregent explain`", f.DescribeLeader(), f.DescribeReplay()))
 		return
 	}
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NoLeader })
 	e.addFinding(problemcode.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
-		forecastRemedyOr(f, "start the members that are down; `pgregent explain` shows what each one needs"))
+		e.remediesOr("start the members that are down; `pgregent explain` shows the state of each one"))
 }
 
 // checkLeaderCanCommit reports a leader that responds but cannot commit.
@@ -427,7 +426,7 @@ func (e *evaluation) checkLeaderCanCommit() {
 		return
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
-		remedy := forecastRemedyOr(forecast, "start a synchronous standby")
+		remedy := e.remediesOr("start a synchronous standby")
 		if len(e.Members) == 1 && e.clusterState.Config.SynchronousModeStrict {
 			remedy = addMemberRemedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
 		}
@@ -435,7 +434,8 @@ func (e *evaluation) checkLeaderCanCommit() {
 	}
 }
 
-// forecastRemedyOr lists the changes that would restore writes according to a forecast.
-func forecastRemedyOr(f health.Forecast, otherwise string) string {
-	return cmp.Or(strings.Join(f.Remedies, "; or "), otherwise)
+// remediesOr lists the changes that would restore writes. It returns otherwise if none is known.
+func (e *evaluation) remediesOr(otherwise string) string {
+	remedies := forecast.Remedies(e.Snapshot, e.statuses(), e.isDCSOutage())
+	return cmp.Or(strings.Join(remedies, "; or "), otherwise)
 }

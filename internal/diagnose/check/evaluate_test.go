@@ -529,7 +529,7 @@ func TestEvaluate(t *testing.T) {
 
 func TestFailoverForecast(t *testing.T) {
 	f := healthy()
-	require.Equal(t, &Failover{Possible: true, Candidate: "pg2", OutageSeconds: 8.5, MayLoseCommits: true, LagBytes: 1000},
+	require.Equal(t, &Failover{Possible: true, Candidate: "pg2", MayLoseCommits: true, LagBytes: 1000},
 		f.evaluate().Failover)
 
 	f = healthy()
@@ -553,7 +553,7 @@ func TestText(t *testing.T) {
 		m.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: "custom", Cause: "a|b\nOK:\x1b[2J", Remedy: "fix it"}}
 	}
 	require.Equal(t, `WARNING: cluster demo: custom (pg2, pg3)
-Failover: pg2 would take over within 8.5 s; commits that have not reached it would be lost (now 1000 bytes of WAL)
+Failover: pg2 would take over; commits that have not reached it would be lost (now 1000 bytes of WAL)
 Members:  pg1 (leader), pg2, pg3
 
 WARNING custom (pg2, pg3)

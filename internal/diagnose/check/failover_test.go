@@ -27,7 +27,7 @@ func TestFailoverIncludesReplayBacklog(t *testing.T) {
 	require.NotContains(t, f.failoverLine(), "replay", "pg3 cannot win in an idle cluster")
 
 	f.pg2.Status.Received, f.pg2.Status.Replayed = 700<<20-100, 700<<20-100
-	require.Contains(t, f.failoverLine(), "pg3 would take over within 8.5 s plus the time to replay 627 MB")
+	require.Contains(t, f.failoverLine(), "pg3 would take over after replaying 627 MB")
 }
 
 // Under a write load, any eligible streaming standby may have the most WAL when the leader fails.
@@ -36,10 +36,10 @@ func TestFailoverNamesOtherCandidatesUnderLoad(t *testing.T) {
 	f.pg2.Status.Pgregent.ReceiveRate = 1000
 	text := f.failoverLine()
 	require.Contains(t, text, "pg2 (or pg3")
-	require.Contains(t, text, "replay up to 627 MB")
+	require.Contains(t, text, "replaying up to 627 MB")
 
 	f.pg3.Status.Tags = cluster.Tags{"nofailover": true}
-	require.Contains(t, f.failoverLine(), "pg2 would take over within 8.5 s;")
+	require.Contains(t, f.failoverLine(), "pg2 would take over;")
 }
 
 // WAL that a standby has received and replayed since its own observation is no backlog.
@@ -47,5 +47,5 @@ func TestOldObservationIsNoBacklog(t *testing.T) {
 	f := withBacklog()
 	f.pg1.Status.Location = 800 << 20
 	f.pg1.Diagnostics.Standbys = []rest.StandbyLag{{ApplicationName: "pg2"}}
-	require.Contains(t, f.failoverLine(), "pg2 would take over within 8.5 s;")
+	require.Contains(t, f.failoverLine(), "pg2 would take over;")
 }

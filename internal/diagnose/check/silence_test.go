@@ -19,13 +19,3 @@ func TestLongestLeaderSilence(t *testing.T) {
 	require.Equal(t, OK, result.Verdict)
 	require.Contains(t, result.Text(), "0.45 s")
 }
-
-func TestForecastIncludesTolerance(t *testing.T) {
-	outage := func(tolerance string) float64 {
-		f := healthy()
-		f.synchronous(`,"leader_silence_tolerance": "` + tolerance + `"`)
-		return f.evaluate().Failover.OutageSeconds
-	}
-	require.InDelta(t, 2.4, outage("3s")-outage("600ms"), 0.11)
-	require.InDelta(t, 0.4, outage("600ms")-outage("200ms"), 0.11)
-}

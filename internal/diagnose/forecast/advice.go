@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
@@ -29,7 +28,7 @@ func (s *clusterView) withAdvice(outages []incident.Outage) []incident.Outage {
 			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + "."
 		}
 		if i == 0 && o.Kind == incident.KindFailover && s.Leader.Name != "" && s.leaderLossForecast.Leader != "" {
-			o.Advice += " If the current leader fails: " + s.describeFailoverTime() + "."
+			o.Advice += " If the current leader fails: " + s.describeFailover() + "."
 		}
 	}
 	return outages
@@ -57,10 +56,9 @@ func (s *clusterView) outageAdvice(o incident.Outage) string {
 		return fmt.Sprintf("%s holds the lease and its agent is running, so no other member takes over until it "+
 			"releases the lease or fails to renew it.", s.Leader.Name)
 	case o.Kind == incident.KindVacancy && s.leaderLossForecast.Leader != "":
-		return fmt.Sprintf("No action is needed. %s will be promoted within %s.",
-			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage())
+		return adviceNoAction + describePendingPromotion(s.leaderLossForecast) + "."
 	case o.Kind == incident.KindVacancy:
-		return "No member can be promoted: " + s.leaderLossForecast.Why + describeRemedies(s.leaderLossForecast) + "."
+		return "No member can be promoted: " + s.leaderLossForecast.Why + "."
 	}
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
@@ -108,14 +106,6 @@ func describeAvoidableDelays(o incident.Outage) (text string) {
 		text += " A DCS outage delayed the failover. Check the health of the DCS."
 	}
 	return text
-}
-
-// describeRemedies returns the clause "; to fix: A; or B" for a forecast, or "" if it has no remedies.
-func describeRemedies(f health.Forecast) string {
-	if len(f.Remedies) == 0 {
-		return ""
-	}
-	return "; to fix: " + strings.Join(f.Remedies, "; or ")
 }
 
 // describePhases lists the activities of an outage that took noticeable time, in the order in which they began. An

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -59,31 +58,36 @@ func describeDurability(c cluster.Cluster) string {
 
 const msgNoFailoverWithoutDCS = "no failover while the DCS is unreachable"
 
-// describeFailoverTime describes how soon the leader is replaced if its machine fails, and why not sooner.
-func (s *clusterView) describeFailoverTime() string {
+// describeFailover describes which member replaces the leader if its machine fails, and what the failover waits for.
+func (s *clusterView) describeFailover() string {
 	f := s.leaderLossForecast
 	switch {
 	case s.dcsDown:
 		return msgNoFailoverWithoutDCS
 	case s.Leader.Name == "" && f.Leader == "":
-		return "the cluster has no leader, and no member can be promoted: " + f.Why + describeRemedies(f)
+		return "the cluster has no leader, and no member can be promoted: " + f.Why
 	case s.Leader.Name == "":
-		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %s", f.DescribeLeader(), f.DescribeOutage())
+		return "the cluster has no leader; " + describePendingPromotion(f)
 	case s.Config.Pause:
 		return "no automatic failover, because the cluster is paused"
 	case s.Config.ManualFailover:
 		return "no automatic failover, because failover is manual"
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
-	case s.successor.canSkipLeaseExpiry && s.simulation.endedAt >= s.Config.TTL:
-		return fmt.Sprintf("failover to %s takes up to %s (it waits for the keys of unreachable members to expire)",
-			f.DescribeLeader(), f.DescribeOutage())
-	case s.successor.canSkipLeaseExpiry:
-		return fmt.Sprintf("failover to %s takes about %s (synchronous standbys do not wait for the lease to expire)",
-			f.DescribeLeader(), f.DescribeOutage())
 	}
-	return fmt.Sprintf("failover to %s takes up to %s (it waits for the lease to expire, because %s)", f.DescribeLeader(),
-		f.DescribeOutage(), s.simulation.whyFailoverAwaitsLeaseExpiry())
+	promotion := f.DescribeLeader() + " would be promoted" + f.DescribeReplay()
+	switch {
+	case s.successor.canSkipLeaseExpiry && s.simulation.endedAt >= s.Config.TTL:
+		return promotion + "; the failover waits for the keys of unreachable members to expire"
+	case s.successor.canSkipLeaseExpiry:
+		return promotion + "; the failover does not wait for the lease to expire"
+	}
+	return promotion + "; the failover waits for the lease to expire, because " + s.simulation.whyFailoverAwaitsLeaseExpiry()
+}
+
+// describePendingPromotion names the member that a forecast expects to replace a leader that has already failed.
+func describePendingPromotion(f health.Forecast) string {
+	return f.DescribeLeader() + " will be promoted" + f.DescribeReplay()
 }
 
 // describeDCSOutage describes what happens to the leader during a DCS outage.
@@ -173,10 +177,7 @@ func describeFencingGuarantee(a api.PollResult, paused bool) string {
 
 // describeForecast describes what a forecast means for writing clients. leader is the current leader.
 func describeForecast(f health.Forecast, leader string) string {
-	after, lost := "", "no acknowledged commits are lost"
-	if f.Outage > 0 {
-		after = " within " + f.DescribeOutage()
-	}
+	lost := "no acknowledged commits are lost"
 	if f.Loses {
 		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
 	}
@@ -186,18 +187,17 @@ func describeForecast(f health.Forecast, leader string) string {
 	if redundancy := f.DescribeRedundancy(); redundancy != "" {
 		lost += "; " + redundancy
 	}
-	help := describeRemedies(f)
 	switch {
 	case f.Leader == "":
-		return "the cluster is left without a leader: " + f.Why + help
+		return "the cluster is left without a leader: " + f.Why
 	case f.Leader != leader && !f.Writes:
-		return fmt.Sprintf("%s is promoted, but %s%s", f.DescribeLeader(), f.Why, help)
+		return fmt.Sprintf("%s is promoted, but %s", f.DescribeLeader(), f.Why)
 	case f.Leader != leader:
-		return fmt.Sprintf("%s is promoted%s, and %s", f.DescribeLeader(), after, lost)
+		return fmt.Sprintf("%s is promoted%s, and %s", f.DescribeLeader(), f.DescribeReplay(), lost)
 	case !f.Writes:
-		return fmt.Sprintf("%s remains the leader, but %s%s", leader, f.Why, help)
-	case f.Outage > 0:
-		return fmt.Sprintf("%s remains the leader, and commits block for up to %v", leader, f.Outage.Round(time.Second))
+		return fmt.Sprintf("%s remains the leader, but %s", leader, f.Why)
+	case f.Interrupted:
+		return leader + " remains the leader, and commits block until it stops waiting for the failed standby"
 	}
 	return leader + " remains the leader, and writes are not interrupted"
 }

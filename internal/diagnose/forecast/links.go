@@ -77,15 +77,11 @@ func (w *simulation) addBrokenLinkCause(f *health.Forecast, snap dcs.Snapshot) {
 	}
 	repaired, _, _ := simulateOutcome(snap, statuses, f.Lost)
 	gainsLeader := f.Leader == "" && repaired.Leader != ""
-	w.linksAtFault = repaired.Writes || gainsLeader
-	if w.linksAtFault || w.votesSplit {
-		f.Why = "connections fail " + w.describeBrokenLinks() + "; " + f.Why
-		f.Remedies = append([]string{w.repairLinksRemedy()}, f.Remedies...)
+	linksAtFault := repaired.Writes || gainsLeader
+	if linksAtFault || w.votesSplit {
+		f.BrokenLinks = w.describeBrokenLinks()
+		f.Why = "connections fail " + f.BrokenLinks + "; " + f.Why
 	}
-}
-
-func (w *simulation) repairLinksRemedy() string {
-	return repairLinksPrefix + w.describeBrokenLinks()
 }
 
 func (w *simulation) describeBrokenLinks() string {
@@ -98,11 +94,10 @@ func (w *simulation) describeBrokenLinks() string {
 
 const repairLinksPrefix = "repair the network "
 
-// BrokenLinkRemedy returns the remedy that concerns broken links, or "". Unlike the other remedies, it should be applied
-// before any member fails.
+// BrokenLinkRemedy returns the remedy for the broken links that a forecast names, or "" if it names none.
 func BrokenLinkRemedy(f health.Forecast) string {
-	if len(f.Remedies) > 0 && strings.HasPrefix(f.Remedies[0], repairLinksPrefix) {
-		return f.Remedies[0]
+	if f.BrokenLinks == "" {
+		return ""
 	}
-	return ""
+	return repairLinksPrefix + f.BrokenLinks
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -32,7 +33,7 @@ type clusterView struct {
 	leaderLossForecast health.Forecast
 	simulation         *simulation
 	successor          *simMember
-	candidates         map[string]candidate
+	candidates         map[string]policy.Candidate
 }
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
@@ -71,7 +72,7 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 	s.leaderLossForecast, s.simulation, s.successor = s.forecastLossOf(s.Leader.Name)
 	s.candidates = s.simulation.evaluateCandidates()
 	o := overview.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
-		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailoverTime(), Archive: describeArchive(s.Cluster),
+		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailover(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Cluster, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []overview.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
@@ -297,8 +298,7 @@ func (s *clusterView) summary(o overview.Overview) (text string, healthy bool) {
 	case unmanaged.Code != "":
 		return "The cluster has no leader, but may have a primary: " + unmanaged.Cause, false
 	case o.Leader == "" && s.leaderLossForecast.Leader != "":
-		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %s",
-			s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage()), false
+		return "The cluster has no leader and accepts no writes; " + describePendingPromotion(s.leaderLossForecast), false
 	case o.Leader == "" && s.Initialize.Present && s.Initialize.SystemID == "" && !s.dcsDown:
 		return "The cluster has no leader and accepts no writes until a member has finished bootstrapping it", false
 	case o.Leader == "":
@@ -308,12 +308,11 @@ func (s *clusterView) summary(o overview.Overview) (text string, healthy bool) {
 	case errors.Is(a.Err, api.ErrNoStatus):
 		return o.Leader + " is the leader, but its status is unavailable: " + a.Err.Error(), false
 	case a.Err != nil && s.leaderLossForecast.Leader != "":
-		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable; if it has failed, %s will be "+
-			"promoted within %s", o.Leader, s.leaderLossForecast.DescribeLeader(), s.leaderLossForecast.DescribeOutage()), false
+		return o.Leader + " is the leader according to the DCS but is unreachable; if it has failed, " +
+			describePendingPromotion(s.leaderLossForecast), false
 	case a.Err != nil:
-		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable. If it has failed, no member "+
-			"can be promoted: %s%s",
-			o.Leader, s.leaderLossForecast.Why, describeRemedies(s.leaderLossForecast)), false
+		return o.Leader + " is the leader according to the DCS but is unreachable. If it has failed, no member " +
+			"can be promoted: " + s.leaderLossForecast.Why, false
 	case !o.AcceptsWrites && s.dcsDown:
 		return o.Leader + " is the leader but does not accept writes; failover is impossible while the DCS is unreachable", false
 	case !o.AcceptsWrites && a.Status.Pgregent != nil && a.Status.Pgregent.Detail != "":

@@ -30,6 +30,7 @@ type simulation struct {
 	survivors       []*simMember
 	voteOnlyMembers []string      // members whose agents give failsafe votes but that are no candidates
 	dcsDown         bool          // the DCS has failed too
+	winner          *simMember    // the member that holds or acquires the lease; nil if there is none
 	endedAt         time.Duration // when a leader was found, or when the simulation ended
 
 	// dcsFailureReason explains why dcsDown is set although the DCS was not named as failed. See recordDCSFailures.
@@ -41,8 +42,7 @@ type simulation struct {
 	lostMajorityReason string // empty while there is a majority
 	votesSplit         bool   // enough voters remain, but broken links separate them
 
-	brokenLinks  []link // pairs of survivors that cannot reach each other
-	linksAtFault bool   // repairing brokenLinks would restore a leader or writes
+	brokenLinks []link // pairs of survivors that cannot reach each other
 }
 
 // simMember is a remaining member, with its own view of the lease.
@@ -133,11 +133,11 @@ func (w *simulation) expectedWALEnd(s *simMember, flushed cluster.FlushedWAL) wa
 }
 
 // run advances time in steps and runs the policy for every remaining member, until one is the leader or none can become
-// it. It returns that member and the time.
-func (w *simulation) run() (next *simMember, at time.Duration) {
+// it. It returns that member, or nil.
+func (w *simulation) run() *simMember {
 	d := w.policyConfig.Dynamic
 	if w.dcsDown {
-		return w.leaderSurvivingDCSOutage(), 0
+		return w.leaderSurvivingDCSOutage()
 	}
 	// The simulation runs for longer than any member waits for a better candidate.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
@@ -148,11 +148,11 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	end += longestGrant * 101 / 100 // The steps below grow with end.
 	step := max(end/500, 50*time.Millisecond)
 	var lastDeadline, deadline time.Duration
-	for ; at <= end; at += step {
+	for at := time.Duration(0); at <= end; at += step {
 		for _, s := range w.survivors {
 			if w.becomesLeader(s, at) {
 				w.endedAt = at
-				return s, at
+				return s
 			}
 		}
 		if at >= deadline {
@@ -161,15 +161,15 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 		deadline = w.nextExpiry(at, end)
 		skipTo := deadline
 		if slices.ContainsFunc(w.survivors, (*simMember).mayAcquireBeforeNextExpiry) {
-			// Only the policy knows how long a member defers to another. Growing steps find an upper bound for that
-			// time, and keep a forecast without a winner cheap.
+			// Only the policy knows how long a member defers to another. Growing steps keep a forecast without a
+			// winner cheap.
 			skipTo = min(deadline, at+(at-lastDeadline)/2)
 		}
 		// The last step always runs, because its decisions are reported.
 		at = max(at, skipTo.Truncate(step)-step)
 	}
 	w.endedAt = end
-	return nil, 0
+	return nil
 }
 
 // becomesLeader reports whether a member holds or acquires the lease at the given time.
@@ -339,93 +339,6 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, s.lastDecision.IneligibilityDetail()))
 	}
 	return strings.Join(all, "; ")
-}
-
-// restoreMemberRemedy is the remedy for a failed member.
-func restoreMemberRemedy(member string) string { return "bring " + member + " back online" }
-
-// remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation,
-// except for the return of members that are already unreachable, whose state is unknown. winner is the result of run.
-func (w *simulation) remedies(snap dcs.Snapshot, statuses []api.PollResult, winner *simMember) (all []string) {
-	if w.lostMajorityReason != "" {
-		return w.lostMajorityRemedies()
-	}
-	// While no member can be elected, the agents leave a stopped or crashed server down, and start it once they have the
-	// lease. That is not a fault, and such a member may have the most WAL.
-	electionBlocked := winner == nil && w.beforeFailure.Leader.Name == ""
-	canServe := func(s *simMember) bool {
-		isDown := s.Status.State == cluster.StateStopped || s.Status.State == cluster.StateCrashed
-		return s.isRunning() || electionBlocked && isDown
-	}
-	try := func(text string, lost []string, change func(*simulation)) (helps bool) {
-		other := newSimulationWithDCSFailures(snap, statuses, lost)
-		change(other)
-		if next, _ := other.run(); next != nil && canServe(next) {
-			all, helps = append(all, text), true
-		}
-		return helps
-	}
-	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.dcsFailureReason != "" }) {
-		if next, _ := newSimulation(snap, withoutDCSFailures(statuses), w.failedMembers).run(); next != nil && next.isRunning() {
-			all = append(all, remedyRepairDCS)
-		}
-	}
-	if w.dcsFailureReason != "" {
-		return all
-	}
-	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
-		statuses = withoutDCSFailures(statuses)
-		try(remedyRestoreDCS, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == health.LostDCS }),
-			func(*simulation) {})
-		return all
-	}
-	resumed := func(o *simulation) { o.policyConfig.Dynamic.Pause = false }
-	andResume := ""
-	if w.policyConfig.Dynamic.Pause { // Nothing is started while the cluster is paused.
-		try("resume the cluster (pgregent resume)", w.failedMembers, resumed)
-		andResume = " and resume the cluster"
-	}
-	for _, name := range w.failedMembers {
-		try(restoreMemberRemedy(name)+andResume, slices.DeleteFunc(slices.Clone(w.failedMembers), func(n string) bool { return n == name }), resumed)
-	}
-	item, _ := snap.Item(lease.KeyLease)
-	last, _ := lease.ParseRecord(item.Value)
-	for _, name := range last.Members { // A member whose key has expired still has a vote.
-		if _, known := w.beforeFailure.Member(name); !known {
-			try(restoreMemberRemedy(name)+andResume, w.failedMembers, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
-		}
-	}
-	if missing := w.unreachableMembersWithLatestCommits(last.Holder); len(all) == 0 && len(missing) > 0 {
-		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
-	}
-	turnFailsafeOff := "make sure that PostgreSQL is not running on " + last.Holder + ", then set failsafe_mode to false " +
-		"(pgregent edit-config --force -s failsafe_mode=false)"
-	withoutFailsafe := func(o *simulation) {
-		o.policyConfig.Dynamic.FailsafeMode = false
-		for _, s := range o.survivors {
-			s.lease.SetFailsafe(false, 0)
-		}
-	}
-	mayLackVotes := w.policyConfig.Dynamic.FailsafeMode && !try(turnFailsafeOff, w.failedMembers, withoutFailsafe)
-	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
-		return []string{p.Remedy}
-	}
-	mostWALFirst := slices.Clone(w.survivors)
-	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })
-	for _, s := range mostWALFirst {
-		tryForcing := func(firstStep string, prepare func(*simulation)) bool {
-			return try(firstStep+"force a failover to "+s.Member+", which discards any WAL that it has not received "+
-				"(pgregent failover --candidate "+s.Member+" --force)", w.failedMembers, func(o *simulation) {
-				prepare(o)
-				o.failoverRequest = cluster.Failover{Candidate: s.Member}
-			})
-		}
-		// A forced failover needs the votes too. A member with less WAL must not come first only because it can get them.
-		if !tryForcing("", func(*simulation) {}) && mayLackVotes {
-			tryForcing(turnFailsafeOff+", and ", withoutFailsafe)
-		}
-	}
-	return all
 }
 
 // grantRemaining returns how long the member's grant remains outstanding, counted from a time in the forecast.

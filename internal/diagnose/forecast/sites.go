@@ -109,8 +109,8 @@ func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
 	alreadyDown := slices.DeleteFunc(slices.Clone(w.lostVoters), func(name string) bool { return slices.Contains(w.failedMembers, name) })
 	relaxed := d.SynchronousCrossSite.WithFallbackToOtherSites()
 	switch {
-	case w.linksAtFault || w.votesSplit:
-		return w.repairLinksRemedy()
+	case f.BrokenLinks != "" || w.votesSplit:
+		return repairLinksPrefix + w.describeBrokenLinks()
 	case f.DCSMajorityLost && len(alreadyDown) >= w.missingVotes:
 		return restoreMemberRemedy(strings.Join(alreadyDown, " and "))
 	case f.DCSMajorityLost:
@@ -134,9 +134,7 @@ func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
 
 // describeSiteLoss returns a sentence that follows a label such as "If site east is lost:". leader is the current leader.
 func describeSiteLoss(f health.SiteForecast, leader string) string {
-	bare := f.Forecast
-	bare.Remedies = nil // Remedies apply only after the site is lost.
-	text := describeForecast(bare, leader)
+	text := describeForecast(f.Forecast, leader)
 	switch statesLoss := f.Writes && f.Leader != leader; {
 	case statesLoss:
 	case !f.CommitsSurvive:

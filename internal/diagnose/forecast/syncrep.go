@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/policy"
@@ -73,15 +72,11 @@ func (w *simulation) commitsWaitForStandbys() bool {
 	return w.policyConfig.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
 }
 
-// standbyReplacementTime is how long a new leader takes to replace its synchronous standbys, rounded up.
-const standbyReplacementTime = time.Second
-
 // commitStall describes what blocks commits.
 type commitStall struct {
-	duration      time.Duration // from the failure or promotion until the failed standbys are no longer required
-	minOutage     time.Duration // counted from the failure, however early the promotion is
-	blockedReason string        // why commits stay blocked, if they do
-	remedies      []string
+	temporary     bool     // commits block until the failed standbys are no longer required
+	blockedReason string   // why commits stay blocked, if they do
+	remedies      []string // see Remedies
 	unreplicated  bool     // see health.Forecast.Unreplicated
 	heldStandbys  []string // see health.Forecast.HeldStandbys
 }
@@ -92,7 +87,7 @@ func (s commitStall) isWorseThan(other commitStall) bool {
 	return cmp.Or(
 		policy.CompareTrueLast(s.blockedReason != "", other.blockedReason != ""),
 		cmp.Compare(len(s.heldStandbys), len(other.heldStandbys)),
-		cmp.Compare(max(s.duration, s.minOutage), max(other.duration, other.minOutage)),
+		policy.CompareTrueLast(s.unreplicated, other.unreplicated),
 	) > 0
 }
 
@@ -128,11 +123,6 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 			m, _ := w.beforeFailure.Member(name)
 			h.remedies = append(h.remedies, ResumeReplayRemedy(m))
 		}
-		for _, name := range w.failedMembers {
-			if m, ok := w.beforeFailure.Member(name); ok && !m.Tags.NoSync() && !wanted.Excluded.Has(name) {
-				h.remedies = append(h.remedies, restoreMemberRemedy(name))
-			}
-		}
 		if mode := d.SynchronousCrossSite.WithFallbackToOtherSites(); !w.dcsDown && len(w.syncTarget(leader, mode).Active) > len(wanted.Active) {
 			h.remedies = append(h.remedies, "set synchronous_cross_site to "+string(mode))
 		}
@@ -143,31 +133,14 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 		return commitStall{blockedReason: "commits block because a synchronous standby is down and cannot be replaced while " +
 			"the DCS is unreachable",
 			remedies: []string{remedyRestoreDCS}}
-	case isNewLeader && len(wanted.Active) == 0: // A new leader gives standbys one loop_wait to connect.
-		stall := commitStall{duration: d.LoopWait + standbyReplacementTime, unreplicated: true, heldStandbys: held}
-		if w.losesSyncStandby(wanted.Excluded) {
-			// The new leader waits for the failed standby until its member key expires.
-			stall.minOutage = d.TTL + standbyReplacementTime
-		}
-		if w.refusesStandbyConnection(leader) { // The new leader waits the full timeout for a standby that cannot connect to it.
-			stall.duration = syncrep.FirstStandbyTimeout + standbyReplacementTime
-		}
-		return stall
+	case isNewLeader && len(wanted.Active) == 0: // A new leader waits for a standby to connect, and then commits alone.
+		return commitStall{temporary: true, unreplicated: true, heldStandbys: held}
 	case now && isNewLeader: // A new leader selects only standbys that stream from it.
-		return commitStall{duration: standbyReplacementTime, heldStandbys: held}
+		return commitStall{temporary: true, heldStandbys: held}
 	case now:
-		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
+		return commitStall{temporary: true}
 	}
 	return commitStall{heldStandbys: held}
-}
-
-// losesSyncStandby reports whether a failed member has a key that shows it as a possible synchronous standby.
-func (w *simulation) losesSyncStandby(excluded syncrep.Names) bool {
-	return slices.ContainsFunc(w.beforeFailure.Members, func(m cluster.Member) bool {
-		_, survives := w.afterFailure.Member(m.Name)
-		allowed := !m.Tags.NoSync() && !excluded.Has(m.Name)
-		return !survives && allowed && m.Role == cluster.RoleReplica
-	})
 }
 
 // refusesStandbyConnection reports whether a possible synchronous standby has failed to open a replication connection

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
@@ -44,32 +43,30 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCSFailures(snap, statuses, f.Lost)
 	now := w.beforeFailure
-	next, after := w.run()
+	next = w.run()
+	w.winner = next
 	if next != nil && next.Member == now.Leader.Name && next.isStarting() {
 		f.Leader, f.Why = next.Member, "its PostgreSQL is starting, and writes resume when it has started"
+		f.Interrupted = true
 		if wait := w.predictCommitStall(next.Member); wait.blockedReason != "" {
-			f.Why, f.Remedies = wait.blockedReason, wait.remedies
+			f.Why = wait.blockedReason
+			f.Interrupted = false
 		}
 		return f, w, next
 	}
 	if next == nil || !next.isRunning() {
-		f.Why, f.Remedies = w.whyNoLeader(next), w.remedies(snap, statuses, next)
+		f.Why = w.whyNoLeader(next)
 		return f, w, nil
 	}
 	if w.failoverHingesOnFailingPromotion(next, snap, statuses) {
 		obstacle := w.promotionObstacle(next)
 		f.Why = "the promotion of " + next.Member + " is expected to fail, and no other member can replace it: " + obstacle.Cause
-		f.Remedies = []string{obstacle.Remedy}
 		return f, w, nil
 	}
 	f.Leader = next.Member
 	wait := w.predictCommitStall(next.Member)
-	if changes := next.Member != now.Leader.Name; changes {
-		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
-		if slices.ContainsFunc(w.survivors, restoreCommandHangs) {
-			// Any survivor may win, or be the standby that commits wait for.
-			f.Outage += hungRestoreDelay
-		}
+	leaderChanges := next.Member != now.Leader.Name
+	if leaderChanges {
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadyLogicalSlots(now, next.PollResult)
 		f.Subscriptions = api.SubscriptionNames(w.subscriptions())
@@ -89,12 +86,9 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		slices.Sort(f.UnreadySlots)
 		f.UnreadySlots = slices.Compact(f.UnreadySlots)
 	}
-	f.Outage = max(f.Outage+wait.duration, wait.minOutage)
 	f.Why = wait.blockedReason
 	f.Writes = wait.blockedReason == ""
-	if !f.Writes {
-		f.Remedies = wait.remedies
-	}
+	f.Interrupted = f.Writes && (leaderChanges || wait.temporary)
 	return f, w, next
 }
 
@@ -129,10 +123,6 @@ func replayBacklog(a api.PollResult) int64 {
 	return int64(s.Received - s.Replayed)
 }
 
-func restoreCommandHangs(s *simMember) bool {
-	return api.FindProblem(problemcode.RestoreCommandHangs, s.PollResult).Code != ""
-}
-
 // promotionObstacle returns the reason for which a member's promotion is expected to fail, or the zero Problem.
 func (w *simulation) promotionObstacle(s *simMember) problem.Problem {
 	if m, _ := w.beforeFailure.Member(s.Member); m.DiskUnwritable {
@@ -150,12 +140,6 @@ func (w *simulation) failoverHingesOnFailingPromotion(next *simMember, snap dcs.
 	}
 	retry := newSimulationWithDCSFailures(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
 	retry.voteOnlyMembers = []string{next.Member} // The agent of the failed candidate keeps running, and still votes.
-	other, _ := retry.run()
+	other := retry.run()
 	return other == nil || !other.isRunning() || retry.failoverHingesOnFailingPromotion(other, snap, statuses)
 }
-
-// promotionTime is the time from the acquisition of the lease to the first write, rounded up.
-const promotionTime = 500 * time.Millisecond
-
-// hungRestoreDelay allows for a restore_command that hangs once on the new leader, and then on its standby.
-const hungRestoreDelay = 15 * time.Second

@@ -100,7 +100,7 @@ func healthy() overview.Overview {
 	o := overview.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
 		Summary:          fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
 		Commits:          "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
-		FailoverForecast: fra2 + " is promoted after about 1.5s, without waiting for the lease to expire",
+		FailoverForecast: fra2 + " would be promoted; the failover does not wait for the lease to expire",
 		Archive:          "nothing is pending before 2B/5C000000, and no gap is known; its contents were not checked",
 		Failsafe:         "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
 		Members: []overview.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),
@@ -112,7 +112,7 @@ func healthy() overview.Overview {
 	m := o.Members
 	m[0].Lag, m[0].Upstream, m[0].Eligible, m[0].LeaseLeft = nil, "", false, 28.4
 	m[0].Detail = "holds the lease and accepts writes"
-	m[0].IfLost = fra2 + " is promoted within 1.5s, and no acknowledged commit is lost"
+	m[0].IfLost = fra2 + " is promoted, and no acknowledged commit is lost"
 	m[1].Next = "would be promoted if the leader failed now"
 	m[2].Next = "eligible, but " + fra2 + " has more WAL"
 	until := time.Time{}

@@ -1,6 +1,10 @@
 package verdict
 
-import "github.com/pgregent/pgregent/test/internal/initrig"
+import (
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/initrig"
+)
 
 // documented holds conditions from the documentation and from bug reports.
 var documented = []condition{{
@@ -196,6 +200,7 @@ var documented = []condition{{
 	inject:   configure(standby, "postgresql.pg_hba", []string{"local all all peer", "hostssl all all all scram-sha-256"}),
 	repair:   restoreConfig(standby),
 	accepted: "replication_failed,hba_differs",
+	delay:    30 * time.Second, // The new leader waits for the standby that cannot connect.
 }, {
 	name:   "every-standby-nosync",
 	inject: configure(standbys, "tags.nosync", true),
@@ -307,11 +312,13 @@ var documented = []condition{{
 	inject:   configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),
 	repair:   restoreConfig(standbys),
 	accepted: "restore_command_hangs",
+	delay:    15 * time.Second, // The command hangs on the new leader, and then on its standby.
 }, {
 	name:     "restore-command-times-out-accepted",
 	inject:   configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 4; exit 1"),
 	repair:   restoreConfig(standbys),
 	accepted: "restore_command_hangs",
+	delay:    15 * time.Second, // The command hangs on the new leader, and then on its standby.
 }, {
 	name: "restore-command-hangs-reported",
 	inject: steps(configure(standbys, "postgresql.recovery_conf.restore_command", "sleep 600"),

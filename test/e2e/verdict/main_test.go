@@ -3,7 +3,7 @@
 //
 //   - If check says OK, an application's commit must complete, and after the loss of the leader every database must have
 //     every acknowledged row. The successor must archive WAL and survive a crash.
-//     Writes must not stop for much longer than the forecast says.
+//     Writes must not stop for longer than maxOutage.
 //   - Otherwise, the remedy is carried out as printed, and check must then say OK.
 //
 // To run one condition and see what check printed:

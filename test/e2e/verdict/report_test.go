@@ -16,9 +16,6 @@ import (
 type report struct {
 	Verdict, Leader string
 	Findings        []finding
-	Failover        struct {
-		OutageSeconds float64 `json:"outage_seconds"`
-	}
 }
 
 type finding struct{ Code, Severity, Member, Cause, Remedy string }

@@ -16,17 +16,17 @@ const (
 	commitTimeout = 10 * time.Second
 	// recoveryTimeout limits a failover, and the time that a remedy may take to have an effect.
 	recoveryTimeout = 40 * time.Second
-	// outageAllowance is how much longer than its forecast a failover may take on an overloaded machine.
-	outageAllowance = 15 * time.Second
-	checkInterval   = 2 * time.Second
-	retryInterval   = 300 * time.Millisecond
+	// maxOutage limits the write outage of a failover. It usually takes 1.5 s; the rest allows for an overloaded machine.
+	maxOutage     = 16500 * time.Millisecond
+	checkInterval = 2 * time.Second
+	retryInterval = 300 * time.Millisecond
 )
 
 // The ways in which a verdict can be wrong.
 var (
 	errNoCommit       = errors.New("check says OK, but the application cannot commit")
 	errNotSurvived    = errors.New("check said OK, but the application or its rows did not survive the loss of the leader")
-	errOutageTooLong  = errors.New("check said OK, but writes stopped for much longer than its forecast")
+	errOutageTooLong  = errors.New("check said OK, but writes stopped for too long")
 	errWorseSuccessor = errors.New("check said OK, but the next leader does not archive WAL or does not survive a crash")
 	errNotNamed       = errors.New("no finding names what to repair or prints a command")
 	errCommandFailed  = errors.New("a printed command fails")
@@ -44,8 +44,10 @@ type condition struct {
 	// repair undoes inject. It stands in for a remedy in prose if the finding matches names. Otherwise it runs only after
 	// the judgment, so that the cluster can be reused.
 	repair step
-	// accepted is passed to --ignore, to test the failover and its forecast in a state that an operator may choose to keep.
+	// accepted is passed to --ignore, to test the failover in a state that an operator may choose to keep.
 	accepted string
+	// delay is added to maxOutage if the accepted state is known to delay a failover.
+	delay time.Duration
 }
 
 func TestVerdict(t *testing.T) {
@@ -126,14 +128,14 @@ func (b *testbed) judge() error {
 		}
 		// The condition may still be present, even if a finding has cleared by itself or after a printed command.
 		if time.Since(began) > noticeTimeout {
-			return b.loseLeader(time.Duration(r.Failover.OutageSeconds * float64(time.Second)))
+			return b.loseLeader()
 		}
 	}
 }
 
-// loseLeader kills the leader at the worst moment, verifies the application's data on its successor, and compares the
-// outage with its forecast.
-func (b *testbed) loseLeader(forecast time.Duration) error {
+// loseLeader kills the leader at the worst moment, verifies the application's data on its successor, and checks the
+// length of the outage.
+func (b *testbed) loseLeader() error {
 	// The replication connections fail one after the other, and the application commits after each. This favors the
 	// standby that conditions affect, and exposes a commit that is acknowledged before it has been replicated.
 	for _, m := range append(otherStandby(b), b.firstLeader, b.standbys[0]) {
@@ -153,9 +155,9 @@ func (b *testbed) loseLeader(forecast time.Duration) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotSurvived, err)
 	}
-	b.t.Logf("writes stopped for %v; the forecast was %v", outage, forecast)
-	if outage > forecast+outageAllowance {
-		return fmt.Errorf("%w: %v instead of %v", errOutageTooLong, outage, forecast)
+	b.t.Logf("writes stopped for %v", outage)
+	if limit := maxOutage + b.condition.delay; outage > limit {
+		return fmt.Errorf("%w: %v instead of at most %v", errOutageTooLong, outage, limit)
 	}
 	return b.trySuccessor()
 }

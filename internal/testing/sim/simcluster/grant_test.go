@@ -49,7 +49,7 @@ func TestOutstandingGrant(t *testing.T) {
 		leader, first, _ := play.World().writes(2 * ttl)
 		require.Greater(t, first, ttl/2)
 		require.Equal(t, leader, f.Leader)
-		require.InDelta(t, first.Seconds(), f.Outage.Seconds(), 3)
+		require.Less(t, first, ttl*101/100)
 	})
 
 	t.Run("is not available to the leader", func(t *testing.T) {

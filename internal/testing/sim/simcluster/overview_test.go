@@ -37,40 +37,12 @@ func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
 
 func ours(n *Node) bool { return n.AgentRunning() && !n.isPatroni }
 
-// follow returns the commands for the remedy that an overview gives for an ineligible member.
-func follow(t *testing.T, name, next string) (commands []string, ok bool) {
-	t.Helper()
-	if !strings.HasPrefix(next, "cannot be promoted") {
-		return nil, false
-	}
-	_, advice, ok := strings.Cut(next, "; to fix: ")
-	if !ok {
-		return nil, false
-	}
-	for change := range strings.SplitSeq(advice, ", and ") {
-		c := map[string]string{
-			"wait for the leader to add it to the failsafe member list":    "run 1s",
-			"remove its nofailover tag":                                    "tag " + name + " nofailover=false",
-			"resolve that problem":                                         "repair " + name,
-			"start its PostgreSQL":                                         "repair " + name,
-			"make it a synchronous standby (remove its nosync tag)":        "set synchronous_node_count=9;tag " + name + " nosync=false",
-			"make it a synchronous standby (raise synchronous_node_count)": "set synchronous_node_count=9",
-			"wait for it to catch up with the leader":                      "run 1s",
-			"restore its connection to the DCS":                            "heal",
-		}[change]
-		require.NotEmpty(t, c, "no scenario command for the remedy %q", change)
-		commands = append(commands, c)
-	}
-	return commands, true
-}
-
 // TestOverviewAtRandom compares the overviews of random clusters with their actual behavior.
 func TestOverviewAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
 		seeds = 2000
 	}
-	advised := map[string]int{}
 	for seed := range seeds {
 		s := atRandom(seed)
 		play := s.begin(t)
@@ -95,17 +67,6 @@ func TestOverviewAtRandom(t *testing.T) {
 			if strings.HasPrefix(m.Next, "would be promoted") {
 				successor = m.Name
 			}
-			if commands, ok := follow(t, m.Name, m.Next); ok {
-				advised[commands[0]]++
-				again := s.begin(t)
-				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
-				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
-					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Eligible }) {
-					t.Errorf("seed %d: %s: %s %s; it is still ineligible after the remedy:\n%+v\n%s",
-						seed, s.setup, m.Name, m.Next,
-						later.Members, again.World().Status())
-				}
-			}
 		}
 		if leader == "" {
 			continue
@@ -117,7 +78,6 @@ func TestOverviewAtRandom(t *testing.T) {
 				seed, s.setup, after, leader, successor, o.Members)
 		}
 	}
-	require.NotEmpty(t, advised, "no remedy was tested")
 }
 
 // TestOverviewReportsHistory checks that all members report the same history, including one that was down at the time.
@@ -186,7 +146,6 @@ func TestOverviewDuringRejoin(t *testing.T) {
 			require.NotContains(t, m.Next, "reinit")
 			if m.Name == "a" && strings.Contains(m.Next, "diverged") {
 				diverged = true
-				require.NotContains(t, m.Next, "to fix")
 			}
 		}
 	}

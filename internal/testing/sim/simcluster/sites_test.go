@@ -71,7 +71,7 @@ func TestLostSiteAtRandom(t *testing.T) {
 			require.Empty(t, w.Violations())
 			require.Equal(t, f.Leader, leader, w.Status())
 			require.Equal(t, f.Writes, writes, w.Status())
-			require.LessOrEqual(t, first, f.Outage+100*time.Millisecond)
+			require.LessOrEqual(t, first, maxOutage(w, f.Forecast))
 			require.Equal(t, f.Writes && f.CommitsSurvive, f.Advice() == "")
 			outcomes[fmt.Sprintf("writes %v, commits survive %v", f.Writes, f.CommitsSurvive)]++
 		})

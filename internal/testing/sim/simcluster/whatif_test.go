@@ -182,7 +182,17 @@ func (w *World) writesAt(within time.Duration, counts func(*Node) bool) (leader 
 	return leader, first, w.now-lastWrite < within/4
 }
 
-// remedy translates a forecast's advice into scenario commands.
+// maxOutage returns a limit for the time from a failure to the next acknowledged commit. f is the forecast for that failure.
+func maxOutage(w *World, f health.Forecast) time.Duration {
+	if !f.Interrupted {
+		return 100 * time.Millisecond
+	}
+	// The lease or the failed standby's key expires, and the leader then waits one loop_wait for another standby.
+	config := cluster.FromSnapshot(w.store.snapshot()).Config
+	return config.TTL + config.LoopWait + 2*time.Second
+}
+
+// remedy translates one of the remedies into scenario commands.
 func remedy(advice string) string {
 	requester, offline := strings.CutSuffix(strings.TrimSuffix(advice, " and resume the cluster"), " back online")
 	to, failover := strings.CutPrefix(advice, "force a failover to ")
@@ -190,7 +200,7 @@ func remedy(advice string) string {
 	case advice == "restore the DCS":
 		return "heal"
 	case offline:
-		return "pause off; restart " + strings.TrimPrefix(requester, "bring ")
+		return "pause off; restart " + strings.ReplaceAll(strings.TrimPrefix(requester, "bring "), " and ", " ")
 	case failover:
 		to, _, _ = strings.Cut(to, ",")
 		return "failover " + to
@@ -206,14 +216,18 @@ func remedy(advice string) string {
 	return advice // not a valid command
 }
 
-// TestWhatIf makes members fail, and compares the result with the earlier forecast.
+// TestWhatIf makes members fail, and compares the result with the earlier forecast. If writes do not resume, it tries
+// each remedy.
 func TestWhatIf(t *testing.T) {
+	// A standby cluster needs no remedy. In the other situations the search finds none, and check gives general advice.
+	withoutRemedy := []string{"standby cluster", "its server is down", "failsafe, the DCS again, with a member that may run Patroni"}
 	for _, s := range situations() {
 		t.Run(s.name, func(t *testing.T) {
 			play := s.begin(t)
 			w, lost := play.World(), strings.Fields(s.lost)
 			f := forecastOf(t, w, lost)
 			t.Logf("%+v", f)
+			snapshot := w.store.snapshot()
 			s.lose(t, play)
 			leader, first, writes := w.writes(60 * time.Second)
 			t.Logf("actual: leader %q, first write after %v, writes continue: %v", leader, first, writes)
@@ -222,15 +236,21 @@ func TestWhatIf(t *testing.T) {
 			require.Empty(t, w.Violations())
 			if writes {
 				require.Empty(t, f.Why)
-				require.LessOrEqual(t, first, f.Outage+100*time.Millisecond)
-				if strings.Contains(s.setup, "early=on") {
-					require.Less(t, f.Outage, first+3*time.Second, "the forecast is too pessimistic")
+				require.LessOrEqual(t, first, maxOutage(w, f))
+				if strings.Contains(s.setup, "early=on") && len(lost) == 1 && !f.Unreplicated {
+					require.LessOrEqual(t, first, 1600*time.Millisecond, "an early failover does not wait for the lease")
 				}
-			} else {
-				require.NotEmpty(t, f.Why)
-				require.Equal(t, s.name != "standby cluster", len(f.Remedies) > 0)
+				return
 			}
-			for _, advice := range f.Remedies {
+			require.NotEmpty(t, f.Why)
+			dcsDown := slices.Contains(lost, health.LostDCS)
+			if !dcsDown { // During a DCS outage, check has only the last known content.
+				snapshot = w.store.snapshot()
+			}
+			remedies := forecast.Remedies(snapshot, w.statuses(), dcsDown)
+			t.Logf("remedies: %q", remedies)
+			require.Equal(t, slices.Contains(withoutRemedy, s.name), len(remedies) == 0)
+			for _, advice := range remedies {
 				play := s.begin(t)
 				s.lose(t, play)
 				s.do(t, play, "run 60s; "+remedy(advice))
@@ -250,7 +270,7 @@ func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
 	s.lose(t, play)
 	leader, first, _ := play.World().writes(20 * time.Second)
 	require.Equal(t, "b", leader)
-	require.LessOrEqual(t, first, f.Outage)
+	require.LessOrEqual(t, first, maxOutage(play.World(), f))
 }
 
 // After a power failure, PostgreSQL runs only on the members that were rolled back. The advice must still name the
@@ -260,12 +280,13 @@ func TestRemedyNamesIntactStandby(t *testing.T) {
 		"kill a b c; roll-back a; roll-back b; restart a b c; run 30s"}
 	play := s.begin(t)
 	f := forecastOf(t, play.World(), nil)
-	require.NotEmpty(t, f.Remedies)
-	require.Equal(t, "failover c", remedy(f.Remedies[0]))
+	remedies := forecast.Remedies(play.World().store.snapshot(), play.World().statuses(), false)
+	require.NotEmpty(t, remedies)
+	require.Equal(t, "failover c", remedy(remedies[0]))
 	require.Contains(t, f.Why, "--candidate c")
 	require.NotRegexp(t, "--candidate [ab]", f.Why)
 
-	s.do(t, play, remedy(f.Remedies[0]))
+	s.do(t, play, remedy(remedies[0]))
 	leader, _, writes := play.World().writes(20 * time.Second)
 	require.Equal(t, "c", leader)
 	require.True(t, writes)
@@ -276,10 +297,11 @@ func TestRemedyNamesIntactStandby(t *testing.T) {
 func TestRemedyPrefersMostWALToVotes(t *testing.T) {
 	s := situation{setup: "cluster a b c synchronous_mode=quorum failsafe=on; run 3s; snapshot c; write a 500; run 5s; stop b; run 15s; " +
 		"write a 500; run 5s; kill a c; roll-back c; restart b c; run 40s"}
-	f := forecastOf(t, s.begin(t).World(), nil)
-	i := slices.IndexFunc(f.Remedies, func(r string) bool { return strings.Contains(r, "--candidate") })
-	require.GreaterOrEqual(t, i, 0, f.Remedies)
-	require.Regexp(t, "failsafe_mode=false.*--candidate b", f.Remedies[i])
+	w := s.begin(t).World()
+	remedies := forecast.Remedies(w.store.snapshot(), w.statuses(), false)
+	i := slices.IndexFunc(remedies, func(r string) bool { return strings.Contains(r, "--candidate") })
+	require.GreaterOrEqual(t, i, 0, remedies)
+	require.Regexp(t, "failsafe_mode=false.*--candidate b", remedies[i])
 }
 
 // A leader that recovers in place keeps the lease, whichever standby fails.
@@ -291,7 +313,7 @@ func TestWhatIfDuringCrashRecovery(t *testing.T) {
 	require.False(t, w.Node("a").Writable())
 	require.Equal(t, "a", f.Leader, f.Why)
 	require.Contains(t, f.Why, "writes resume when it has started")
-	require.Empty(t, f.Remedies)
+	require.True(t, f.Interrupted)
 	s.lose(t, play)
 	leader, _, writes := w.writes(60 * time.Second)
 	require.Equal(t, "a", leader)
@@ -348,7 +370,7 @@ func TestWhatIfAtRandom(t *testing.T) {
 		f := forecastOf(t, w, lost)
 		s.lose(t, play)
 		leader, first, writes := w.writes(60 * time.Second)
-		if leader != f.Leader || writes != f.Writes || first > f.Outage+100*time.Millisecond {
+		if leader != f.Leader || writes != f.Writes || first > maxOutage(w, f) {
 			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nactual: leader %q, first write after %v, writes continue: %v\n%s",
 				seed, s.setup, s.lost, f, leader, first, writes, w.Status())
 		}
