@@ -65,6 +65,7 @@ type Watcher struct {
 	mu       sync.Mutex
 	view     *topology.View
 	listedAt map[string]time.Time // when each URL that has a stream was last listed
+	failures map[string]error     // the latest error of each listed URL that has no stream
 	state    savedState
 	current  Topology
 	changed  chan struct{}
@@ -82,6 +83,7 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
+		failures: map[string]error{},
 		changed:  make(chan struct{}),
 		heardAt:  time.Now(),
 	}
@@ -167,14 +169,15 @@ func (w *Watcher) receive(ctx context.Context, url string, s topology.Snapshot) 
 	if w.state.Scope != "" && s.Scope != w.state.Scope {
 		return fmt.Errorf("the member belongs to cluster %q, not %q", s.Scope, w.state.Scope)
 	}
+	delete(w.failures, url)
 	w.view.Receive(url, s)
 	w.update(ctx)
 	return nil
 }
 
-// lose records that the member at url does not respond. It reports whether the cluster still lists the member, and whether
-// to try again.
-func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
+// lose records that the stream from the member at url has failed with err. It reports whether the cluster still lists the
+// member, and whether to try again.
+func (w *Watcher) lose(ctx context.Context, url string, err error) (isListed, retry bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if ctx.Err() != nil {
@@ -185,6 +188,11 @@ func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
 	}
 	w.view.Lose(url)
 	isListed = len(w.state.URLs) == 0 || slices.Contains(w.state.URLs, url)
+	if isListed {
+		w.failures[url] = err
+	} else {
+		delete(w.failures, url)
+	}
 	retry = isListed || slices.Contains(w.seeds, url) || time.Since(w.listedAt[url]) < unlistedRetention
 	if !retry {
 		delete(w.listedAt, url)
@@ -195,8 +203,8 @@ func (w *Watcher) lose(ctx context.Context, url string) (isListed, retry bool) {
 }
 
 // warnIfUninformed logs once a minute while no member has a stream open. Clients notice nothing then, until the leader changes.
-// err is the latest failure.
-func (w *Watcher) warnIfUninformed(err error) {
+// The caller's own failure must have been recorded by lose.
+func (w *Watcher) warnIfUninformed() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	isUninformed := len(w.view.Current()) == 0 && time.Since(w.heardAt) >= uninformedWarningDelay
@@ -204,11 +212,9 @@ func (w *Watcher) warnIfUninformed(err error) {
 		return
 	}
 	w.warnedAt = time.Now()
-	remedy := "make sure that the members are running, and that this machine can reach their REST API"
-	if isRefusal(err) {
-		remedy = "restart the proxy with valid credentials, such as a new token from pgregent token create --proxy"
-	}
-	w.log.Error("no member reports the topology, so the proxy cannot follow a change of leader", "error", err, "remedy", remedy)
+	url, err := mostInformativeFailure(w.failures)
+	w.log.Error("no member reports the topology, so the proxy cannot follow a change of leader",
+		"url", url, "error", err, "remedy", causeOf(err).remedy(w.client.token != nil))
 }
 
 // update derives everything else from the view. The caller holds w.mu.

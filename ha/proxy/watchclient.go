@@ -25,6 +25,12 @@ const (
 	maxCACertificatesSize = 64 << 10
 )
 
+var (
+	errCAMismatch = errors.New("the member's certificate authority does not match the token, which is for another cluster or for an " +
+		"authority that was replaced; run pgregent token create --proxy on a member")
+	errNoTLS = errors.New("the member advertises a URL without TLS; set restapi.certfile on it")
+)
+
 // memberClient sends authenticated requests to the members' REST APIs. It is safe for concurrent use.
 type memberClient struct {
 	http *http.Client
@@ -116,8 +122,7 @@ func (m *memberClient) fetchCA(ctx context.Context, url string) error {
 	offered, _ := pki.ParseCertificates(text)
 	i := slices.IndexFunc(offered, m.token.MatchesCA)
 	if i < 0 {
-		return refusedError("the member's certificate authority does not match the token, which is for another cluster or for an " +
-			"authority that was replaced; run pgregent token create --proxy on a member")
+		return errCAMismatch
 	}
 	m.cas.CompareAndSwap(nil, &[]*x509.Certificate{offered[i]})
 	return nil
@@ -126,7 +131,7 @@ func (m *memberClient) fetchCA(ctx context.Context, url string) error {
 // get requests the topology from the member at url. The caller closes the body.
 func (m *memberClient) get(ctx context.Context, url string, query neturl.Values, accept string) (io.ReadCloser, error) {
 	if m.requireTLS && !strings.HasPrefix(url, "https://") {
-		return nil, refusedError("the member advertises a URL without TLS; set restapi.certfile on it")
+		return nil, errNoTLS
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+topology.Path+"?"+query.Encode(), nil)
 	if err != nil {
@@ -158,16 +163,22 @@ func send(client *http.Client, req *http.Request) (io.ReadCloser, error) {
 	}
 	defer func() { _ = res.Body.Close() }()
 	text, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorSize))
-	message := fmt.Sprintf("%s: %s", res.Status, strings.TrimSpace(string(text)))
-	if res.StatusCode < http.StatusInternalServerError {
-		return nil, refusedError(message)
-	}
-	return nil, errors.New(message)
+	return nil, &responseError{code: res.StatusCode, message: fmt.Sprintf("%s: %s", res.Status, strings.TrimSpace(string(text)))}
 }
 
-// refusedError is an error that will recur until an operator acts.
-type refusedError string
+// responseError is a response with a status other than 200.
+type responseError struct {
+	code    int
+	message string
+}
 
-func (r refusedError) Error() string { return string(r) }
+func (e *responseError) Error() string { return e.message }
 
-func isRefusal(err error) bool { return errors.As(err, new(refusedError)) }
+// isRefusal reports whether err will recur until an operator acts.
+func isRefusal(err error) bool {
+	var response *responseError
+	if errors.As(err, &response) {
+		return response.code < http.StatusInternalServerError
+	}
+	return errors.Is(err, errCAMismatch) || errors.Is(err, errNoTLS)
+}

@@ -49,7 +49,7 @@ func (w *Watcher) follow(ctx context.Context, url string) {
 		if hasResponded {
 			backoff, respondedAt = minReconnectBackoff, time.Now()
 		}
-		isListed, retry := w.lose(ctx, url)
+		isListed, retry := w.lose(ctx, url, err)
 		if !retry {
 			return
 		}
@@ -59,7 +59,7 @@ func (w *Watcher) follow(ctx context.Context, url string) {
 			logged = err
 		}
 		if isListed {
-			w.warnIfUninformed(err)
+			w.warnIfUninformed()
 		}
 		select {
 		case <-ctx.Done():
