@@ -134,8 +134,11 @@ func (c *Client) readThroughMembers(ctx context.Context) (dcs.Snapshot, error) {
 		return dcs.Snapshot{}, err
 	}
 	read, err := firstHedgedSuccess(ctx, urls, c.readThroughMember)
-	if err != nil {
+	switch {
+	case errors.As(err, new(memberDCSError)):
 		return dcs.Snapshot{}, fmt.Errorf("no member could read the DCS: %w", err)
+	case err != nil: // Nothing is known about the DCS.
+		return dcs.Snapshot{}, fmt.Errorf("cannot read the cluster through its members: %w", err)
 	}
 	return c.rememberMembers(read), nil
 }
@@ -179,10 +182,14 @@ func (c *Client) readThroughMember(ctx context.Context, url string) (rest.DCSSna
 	switch name := c.Name(); {
 	case isAccessDenied(err):
 		return read, newCredentialsError(err)
+	case isPatroniResponse(err):
+		return read, fmt.Errorf("%s runs Patroni; add a pgregent member to Config.Members, or set Config.OpenDCS", url)
+	case isDCSReadFailure(err):
+		return read, memberDCSError{err}
 	case err != nil:
 		return read, err
-	case read.By == "": // Patroni serves an unknown path as a health check.
-		return read, fmt.Errorf("%s is not a pgregent member; set Config.OpenDCS for a cluster that runs Patroni", url)
+	case read.By == "":
+		return read, fmt.Errorf("%s is not a pgregent member; check Config.Members", url)
 	case name != "" && read.Scope != name:
 		err := fmt.Errorf("%s is a member of cluster %q, expected %q", url, read.Scope, name)
 		if c.hasFoundMembers() { // The name is right, so another cluster has taken over the address of a member.

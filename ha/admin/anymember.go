@@ -45,6 +45,17 @@ func (c *Client) callAnyMember(ctx context.Context, members []cluster.Member, me
 	return "", &api.Refusal{Text: cause, Err: errors.Join(class, ErrNoResponse)}
 }
 
+// callAnyPgregentMember is like callAnyMember for a request that Patroni does not serve. The error wraps ErrRejected if only
+// Patroni members could receive it.
+func (c *Client) callAnyPgregentMember(ctx context.Context, state cluster.Cluster, method, path string, body any,
+	progress ProgressFunc) (string, error) {
+	members := c.pgregentRecipients(state)
+	if len(members) == 0 && len(c.recipients(state)) > 0 {
+		return "", newError(ErrRejected, "this operation needs a member that runs pgregent, but the members run Patroni")
+	}
+	return c.callAnyMember(ctx, members, method, path, body, progress)
+}
+
 // withoutPatroni removes the members that run Patroni from members.
 func withoutPatroni(members []cluster.Member) []cluster.Member {
 	return slices.DeleteFunc(members, func(m cluster.Member) bool { return m.Pgregent == "" })

@@ -267,7 +267,7 @@ func (c *Client) callBackupsOnAnyMember(ctx context.Context, method, path string
 	if err != nil {
 		return err
 	}
-	text, err := c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), method, path, body, nil)
+	text, err := c.callAnyPgregentMember(ctx, s.Cluster, method, path, body, nil)
 	return decodeBackupResponse(text, err, result)
 }
 

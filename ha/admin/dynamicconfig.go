@@ -66,17 +66,16 @@ func (c *Client) ChangeConfig(ctx context.Context, change ConfigChange) error {
 		return err
 	}
 	request := ops.ConfigChange{Patch: change.Patch, Replace: change.Replace, Author: c.config.Author}
-	// Patroni would store a redacted value as it is. A pgregent member restores the original.
-	members := c.pgregentRecipients(s.Cluster)
+	// The request never goes to Patroni, which would store a redacted value as it is. A pgregent member restores the original.
 	switch {
 	case change.IfVersion != 0:
 		_, err = ops.WriteConfig(ctx, opsCluster{c}, s.Config, request)
 	case c.hasDirectDCSAccess() && c.config.Gateway == "": // A member also checks the capabilities of its controller.
 		_, err = ops.ChangeConfig(ctx, opsCluster{c}, request)
 	case change.Replace != nil:
-		_, err = c.callAnyMember(ctx, members, http.MethodPut, "/config", change.Replace, nil)
+		_, err = c.callAnyPgregentMember(ctx, s.Cluster, http.MethodPut, "/config", change.Replace, nil)
 	default:
-		_, err = c.callAnyMember(ctx, members, http.MethodPatch, "/config", change.Patch, nil)
+		_, err = c.callAnyPgregentMember(ctx, s.Cluster, http.MethodPatch, "/config", change.Patch, nil)
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -77,10 +78,13 @@ func classOfStatus(code int) error {
 // textStatusUnknown is how Patroni's API says that it has stopped waiting for an operation.
 const textStatusUnknown = "status unknown"
 
+// textDCSReadFailed begins the response of a member that cannot read the DCS.
+const textDCSReadFailed = "failed to read from DCS"
+
 // classOfDCSResponse is like classOfStatus for an endpoint that reads the DCS and then writes to it. The text tells whether
 // the member has failed before it changed anything.
 func classOfDCSResponse(r response) error {
-	if strings.HasPrefix(r.text, "failed to read from DCS") || strings.HasPrefix(r.text, "failed to write to DCS") {
+	if strings.HasPrefix(r.text, textDCSReadFailed) || strings.HasPrefix(r.text, "failed to write to DCS") {
 		return ErrUnavailable
 	}
 	return classOfStatus(r.code)
@@ -110,6 +114,28 @@ func isAccessDenied(err error) bool {
 	var response *rest.ResponseError
 	return errors.As(err, &response) && classOfStatus(response.Code) == ErrUnauthorized
 }
+
+// isPatroniResponse reports whether err is Patroni's response to a path that it does not know. Patroni serves such a path
+// as a health check, with the status code 503 and the member's status as the body.
+func isPatroniResponse(err error) bool {
+	var response *rest.ResponseError
+	var status struct{ Patroni, Pgregent json.RawMessage }
+	if !errors.As(err, &response) || json.Unmarshal([]byte(response.Text), &status) != nil {
+		return false
+	}
+	return status.Patroni != nil && status.Pgregent == nil
+}
+
+// isDCSReadFailure reports whether err is a member's response that it cannot read the DCS.
+func isDCSReadFailure(err error) bool {
+	var response *rest.ResponseError
+	return errors.As(err, &response) && strings.HasPrefix(response.Text, textDCSReadFailed)
+}
+
+// memberDCSError marks an error for which isDCSReadFailure is true, so that errors.As finds it among those of other members.
+type memberDCSError struct{ error }
+
+func (e memberDCSError) Unwrap() error { return e.error }
 
 func newCredentialsError(cause error) error {
 	return newError(ErrUnauthorized, "%w; check Config.Username, Config.Password and the client certificate", cause)

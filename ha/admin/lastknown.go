@@ -47,7 +47,7 @@ type DCSOutageError struct {
 func (e *DCSOutageError) Error() string {
 	text := "the DCS is unreachable: " + e.DCS.Error()
 	if e.Members != nil {
-		text += "\nthe members are also unreachable: " + e.Members.Error()
+		text += "\nno member provided a copy of it: " + e.Members.Error()
 	}
 	return text
 }
@@ -61,7 +61,8 @@ func (e *DCSOutageError) Unwrap() []error {
 // second, it returns the cached copy of one of [Config.Members] and sets [Status.Cached]. It waits at most 3 seconds.
 // Use it to display a cluster, not to decide on a change.
 //
-// The error is an [*DCSOutageError], unless the read of the DCS has failed at once and there is no member to ask.
+// The error is an [*DCSOutageError], unless the read of the DCS has failed at once and there is no member to ask. Without
+// [Config.OpenDCS], it is one only if a member has reported that it cannot read the DCS.
 func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 	limited, cancel := context.WithTimeout(ctx, lastKnownTimeout)
 	defer cancel()
@@ -92,10 +93,13 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 		return cached, nil
 	}
 	<-done
-	if dcsErr != nil {
+	switch {
+	case dcsErr == nil:
+		return status, nil
+	case c.hasDirectDCSAccess(), errors.As(dcsErr, new(memberDCSError)):
 		return Status{}, c.newDCSOutageError(dcsErr, membersErr)
 	}
-	return status, nil
+	return Status{}, dcsErr
 }
 
 func (c *Client) newDCSOutageError(dcsErr, membersErr error) error {
@@ -116,7 +120,10 @@ func (c *Client) cachedStatus(ctx context.Context) (Status, error) {
 	}
 	return firstHedgedSuccess(ctx, urls, func(ctx context.Context, url string) (Status, error) {
 		cached, err := c.rest.CachedDCSSnapshot(ctx, url)
-		if err != nil {
+		switch {
+		case isPatroniResponse(err):
+			return Status{}, fmt.Errorf("%s runs Patroni", url)
+		case err != nil:
 			return Status{}, err
 		}
 		return c.statusFromCachedSnapshot(cached, url)

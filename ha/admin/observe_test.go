@@ -161,7 +161,8 @@ func TestLastKnownStatus(t *testing.T) {
 		}
 		_, err = c.client.LastKnownStatus(t.Context())
 		require.ErrorIs(t, err, admin.ErrUnavailable)
-		require.ErrorAs(t, err, new(*admin.DCSOutageError))
+		blamesDCS := errors.As(err, new(*admin.DCSOutageError))
+		require.Equal(t, c.config.OpenDCS != nil, blamesDCS, "only a client that has tried the DCS knows that it is unreachable")
 	})
 }
 

@@ -55,7 +55,7 @@ func (c *Client) ProtectedConfig(ctx context.Context) (ProtectedConfig, error) {
 	if err != nil {
 		return ProtectedConfig{}, err
 	}
-	view, err := c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...)
+	view, err := c.readProtected(ctx, s)
 	if err != nil {
 		return ProtectedConfig{}, err
 	}
@@ -120,7 +120,7 @@ func (c *Client) prepareProtectedEdit(ctx context.Context, change ProtectedConfi
 	if s, err = c.readStateUnlessMoved(ctx); err != nil {
 		return s, before, edit, err
 	}
-	if before, err = c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...); err != nil {
+	if before, err = c.readProtected(ctx, s); err != nil {
 		return s, before, edit, err
 	}
 	if edit, err = parseProtectedValues(change.Replace, protectedValues(before.PostgreSQL, before.CertificateNames)); err != nil {
@@ -152,14 +152,17 @@ func parseProtectedValues(values, current map[string]any) (e protected.Edit, err
 	return e, err
 }
 
-func (c *Client) readProtected(ctx context.Context, members ...cluster.Member) (protected.View, error) {
-	return parseProtectedView(c.callAnyMember(ctx, members, http.MethodPost, protected.Path, nil, nil))
+func (c *Client) readProtected(ctx context.Context, s ops.State) (protected.View, error) {
+	return parseProtectedView(c.callAnyPgregentMember(ctx, s.Cluster, http.MethodPost, protected.Path, nil, nil))
+}
+
+func (c *Client) readProtectedFrom(ctx context.Context, m cluster.Member) (protected.View, error) {
+	return parseProtectedView(c.callAnyMember(ctx, []cluster.Member{m}, http.MethodPost, protected.Path, nil, nil))
 }
 
 func (c *Client) editProtected(ctx context.Context, s ops.State, e protected.Edit, progress ProgressFunc) (protected.View, error) {
 	e.Author = c.config.Author
-	return parseProtectedView(c.callAnyMember(ctx, c.pgregentRecipients(s.Cluster), http.MethodPut, protected.Path, e,
-		progress))
+	return parseProtectedView(c.callAnyPgregentMember(ctx, s.Cluster, http.MethodPut, protected.Path, e, progress))
 }
 
 func parseProtectedView(text string, err error) (view protected.View, _ error) {
@@ -186,7 +189,7 @@ func (c *Client) protectedOverrideWarnings(ctx context.Context, s ops.State, p p
 			continue
 		}
 		requests.Go(func() {
-			view, _ := c.readProtected(ctx, m) // The wait after the change names a member that does not respond.
+			view, _ := c.readProtectedFrom(ctx, m) // The wait after the change names a member that does not respond.
 			if local := among(view.Local); local != "" {
 				warnings[i] = append(warnings[i], fmt.Sprintf("the configuration file of %s overrides %s; to use the protected "+
 					"settings there, remove that from the file and reload", m.Name, local))
@@ -207,7 +210,7 @@ func (c *Client) overriddenByProtected(ctx context.Context, s ops.State, before,
 	if _, exists := s.Snapshot.Item(cluster.KeyProtected); !exists || len(changed) == 0 {
 		return nil, nil
 	}
-	view, err := c.readProtected(ctx, c.pgregentRecipients(s.Cluster)...)
+	view, err := c.readProtected(ctx, s)
 	if err != nil {
 		return nil, []string{"cannot tell whether the protected settings override this change: " + err.Error()}
 	}

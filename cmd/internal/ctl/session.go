@@ -99,6 +99,6 @@ func (s *session) explainDCSOutage(outage *admin.DCSOutageError) error {
 	if outage.Members == nil {
 		return fmt.Errorf("%w\n%s", outage, hint)
 	}
-	return fmt.Errorf("the DCS is unreachable: %w\n%s is also unreachable: %w\n%s",
+	return fmt.Errorf("the DCS is unreachable: %w\n%s provided no copy of it: %w\n%s",
 		outage.DCS, cmp.Or(s.config.Name, "the configured member"), outage.Members, hint)
 }

@@ -93,7 +93,7 @@ func TestWithoutStore(t *testing.T) {
 	}
 	require.Contains(t, run(refuses, at, "pause"), "no route", "a command that writes must not use the cache")
 	require.Contains(t, run(refuses, "", "list"), "no route")
-	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nthe configured member is also unreachable: ")
+	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nthe configured member provided no copy of it: ")
 
 	// If the member is unreachable too, the command fails quickly and says what to check.
 	for _, address := range []string{"", "127.0.0.1:1"} {
