@@ -7,33 +7,31 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// helpGroups lists the commands by task. The groups appear in this order.
+// helpGroups lists the commands by task. The groups and their commands appear in this order.
 var helpGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Create a cluster:", []string{"init", "join", "token"}},
+	{"Daily work:", []string{"status", "list", "check", "explain", "switchover", "restart", "show-config", "edit-config",
+		"pause", "resume", "backup", "restore"}},
+	{"Create a cluster:", []string{"init", "join", "token", "demo"}},
 	{"Run a member:", []string{"run", "validate", "detach"}},
-	{"Monitor and diagnose:",
-		[]string{"list", "check", "explain", "whatif", "topology", "history", "report", "replay", "version"}},
-	{"Change the leader:", []string{"switchover", "failover"}},
-	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
-	{"Configure:", []string{"show-config", "edit-config", "config"}},
-	{"Connect to PostgreSQL:", []string{"proxy", "dsn", "query"}},
-	{"Back up and restore:", []string{"backup", "restore"}},
-	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "ca", "demo", "remove"}},
+	{"Diagnose:", []string{"whatif", "topology", "history", "report", "replay", "version"}},
+	{"Maintain and repair members:", []string{"failover", "reinit", "reload", "member", "flush"}},
+	{"Connect to PostgreSQL:", []string{"proxy", "config", "dsn", "query"}},
+	{"Manage whole clusters:", []string{"upgrade", "demote-cluster", "promote-cluster", "dcs", "ca", "remove"}},
 }
 
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
 var helpExamples = map[string]string{
 	"pgregent": `
-# Create a cluster. The output has the command for the other machines.
-pgregent init --advertise 10.0.0.1
 # Show the members, and explain the state of the cluster.
 pgregent list
 pgregent explain
 # Make pg2 the leader.
-pgregent switchover --candidate pg2`,
+pgregent switchover --candidate pg2
+# Create a cluster. The output has the command for the other machines.
+pgregent init --advertise 10.0.0.1`,
 
 	"pgregent init": `
 pgregent init --advertise 10.0.0.1
@@ -330,6 +328,24 @@ func organizeHelp(root *cobra.Command) {
 		}
 	}
 	addExamples(root)
+
+	// cobra sorts the commands by name again after it has added "help" and "completion", so they are reordered just before
+	// they are printed. The alternative, cobra.EnableCommandSorting, would affect every command in the program.
+	printUsage := root.UsageFunc()
+	root.SetUsageFunc(func(c *cobra.Command) error {
+		slices.SortStableFunc(root.Commands(), func(a, b *cobra.Command) int { return positionInGroup(a) - positionInGroup(b) })
+		return printUsage(c)
+	})
+}
+
+// positionInGroup returns the index of c in its entry of helpGroups, or -1 if it has none.
+func positionInGroup(c *cobra.Command) int {
+	for _, g := range helpGroups {
+		if g.title == c.GroupID {
+			return slices.Index(g.commands, c.Name())
+		}
+	}
+	return -1
 }
 
 func addExamples(c *cobra.Command) {

@@ -48,6 +48,31 @@ func TestHelp(t *testing.T) {
 	}
 }
 
+func TestHelpListsDailyCommandsFirst(t *testing.T) {
+	var out bytes.Buffer
+	root := Options{}.rootCommand(false, strings.NewReader(""), &out, &out)
+	root.SetArgs([]string{"--help"})
+	require.NoError(t, root.Execute())
+
+	daily := helpGroups[0]
+	require.Equal(t, "status", daily.commands[0])
+	var want, listed []string
+	for _, name := range daily.commands {
+		if _, _, err := root.Find([]string{name}); err == nil {
+			want = append(want, name)
+		}
+	}
+	_, commands, _ := strings.Cut(out.String(), "\n"+daily.title+"\n")
+	group, rest, _ := strings.Cut(commands, "\n\n")
+	for line := range strings.Lines(group) {
+		listed = append(listed, strings.Fields(line)[0])
+	}
+	require.Equal(t, want, listed)
+	for _, g := range helpGroups[1:] {
+		require.Contains(t, rest, g.title)
+	}
+}
+
 // Every command that prints a result accepts --format json. TestJSONOutput in package ctl checks the output.
 func TestEveryCommandHasJSONFormat(t *testing.T) {
 	root := Options{}.rootCommand(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})

@@ -83,8 +83,9 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 		root = &cobra.Command{
 			Use: "pgregent", Short: "High availability for PostgreSQL", SilenceUsage: true,
 			SilenceErrors: true,
-			Long: "pgregent manages one member of a highly available PostgreSQL cluster.\n" +
-				"\nIt reads Patroni's configuration files; PATRONI_* environment variables override them.",
+			Long: "pgregent manages one member of a highly available PostgreSQL cluster. The members elect their leader and share\n" +
+				"their state through a DCS (distributed configuration store), such as the etcd that pgregent includes.\n" +
+				"\npgregent reads Patroni's configuration files; PATRONI_* environment variables override them.",
 		}
 		proxy := proxycmd.Command(o.version())
 		proxy.SetFlagErrorFunc(ctl.FlagError)
