@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -39,8 +42,8 @@ const (
 
 var errCloning = errors.New("it is copying the data from the leader")
 
-// Announce waits until the local member is ready and prints that. After init, it also creates a token and prints the
-// join command. If ctx is done first, it returns the last reason why the member was not ready.
+// Announce waits until the local member is ready and prints that. After init, it also prints the address of the status
+// page, and the join command with a new token. If ctx is done first, it returns the last reason why the member was not ready.
 func Announce(ctx context.Context, env Env, c *config.Config, a Announcement) error {
 	var store dcs.Store
 	defer func() {
@@ -106,12 +109,24 @@ func printResultIfReady(ctx context.Context, env Env, store dcs.Store, c *config
 	}
 	fmt.Fprintf(env.Out, `%sThe password of the superuser %s is in %s.
 %s
+%s
 To add a member, run this on its machine within an hour. The token gives full access to the cluster; keep it secret.
 
     pgregent join %s
 
-`, ready, c.PostgreSQL.Superuser.Username, dir.PasswordPath(pki.Superuser), backups, token.Encode())
+`, ready, c.PostgreSQL.Superuser.Username, dir.PasswordPath(pki.Superuser), describeStatusPage(c), backups, token.Encode())
 	return nil
+}
+
+// describeStatusPage returns the address of the member's status page and its login. It names the password's file instead of
+// the password, because the output of init often ends up in a log.
+func describeStatusPage(c *config.Config) string {
+	text := "The status page is at " + api.UIURL(c.APIURL())
+	hasMonitor := slices.ContainsFunc(c.RestAPI.Credentials, func(u rest.Credential) bool { return u.Name == pki.Monitor })
+	if !hasMonitor { // The configuration file was edited.
+		return text
+	}
+	return fmt.Sprintf("%s (user %s, password in %s).", text, pki.Monitor, pki.Dir(c.PKI.Dir).PasswordPath(pki.Monitor))
 }
 
 // roleIfReady returns the member's role, or an error that says why it is not ready.

@@ -150,6 +150,11 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 
 	m.printf("Creating cluster %s with PostgreSQL %d.", cl.Scope, pg.major)
+	if cl.HasEmbeddedDCS() {
+		m.printf("Its members elect the leader through a DCS (distributed configuration store): an etcd that pgregent runs.")
+	} else {
+		m.printf("Its members elect the leader through the external DCS (distributed configuration store).")
+	}
 	return m.installFirstMember(ctx, file, server, finish)
 }
 

@@ -80,7 +80,8 @@ func (f configFile) writeIdentity(w *yamlFileWriter) {
 	w.write(`# The configuration of one %s, written by pgregent %s. Only "member set-address" and "dcs move" change it.
 # After editing it, run "pgregent validate" and "pgregent reload".
 # /usr/share/doc/pgregent/docs/reference/settings.md explains every setting.
-# Settings that apply to all members are in the DCS: see "pgregent show-config" and "pgregent edit-config".
+# Settings that apply to all members are in the DCS (distributed configuration store), through which the members also
+# elect their leader. See "pgregent show-config" and "pgregent edit-config".
 `, kind, command)
 	w.write(`
 # The names of the cluster and of this member.
@@ -143,7 +144,7 @@ restapi:
       role: read
       password_file: %s
 `, f.ListenAddress(join.RestAPI), f.Address(join.RestAPI), f.PKI.CACertPath(), f.PKI.CertPath(), f.PKI.KeyPath(),
-		f.PKI.PasswordPath("monitor"))
+		f.PKI.PasswordPath(pki.Monitor))
 	w.write(`
 pgregent:
   state_dir: %s

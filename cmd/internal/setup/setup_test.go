@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/security/join"
+	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
 // newTestFile returns the configuration that init would write, and creates the secrets that it names. The directory's
@@ -62,6 +63,22 @@ func TestConfigurationOfInit(t *testing.T) {
 	require.Equal(t, 20*time.Second, dynconfig.Parse(c.BootstrapDCS).TTL)
 	require.Equal(t, map[string]any{"use_pg_rewind": true, "parameters": map[string]any{"auto_explain.log_min_duration": "1s"}},
 		c.BootstrapDCS["postgresql"])
+}
+
+func TestDescribeStatusPage(t *testing.T) {
+	file := newTestFile(t, InitOptions{Options: Options{Advertise: "fd00::1"}})
+	c := load(t, file)
+	passwordFile := file.PKI.PasswordPath(pki.Monitor)
+	require.FileExists(t, passwordFile)
+
+	text := describeStatusPage(c)
+	require.Contains(t, text, " https://[fd00::1]:8008/ui ")
+	require.Contains(t, text, "user "+c.RestAPI.Credentials[0].Name)
+	require.Contains(t, text, passwordFile)
+	require.NotContains(t, text, c.RestAPI.Credentials[0].Password)
+
+	c.RestAPI.Credentials = nil
+	require.NotContains(t, describeStatusPage(c), pki.Monitor)
 }
 
 func TestInitProtectsSettingsThatRunCode(t *testing.T) {
