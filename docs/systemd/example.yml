@@ -13,7 +13,8 @@
 scope: demo
 name: pg1
 
-# The DCS, which all members share. Alternatively, use a consul, zookeeper or kubernetes section.
+# The DCS (distributed configuration store), through which the members elect their leader.
+# Alternatively, use a consul, zookeeper or kubernetes section.
 etcd3:
   hosts: [127.0.0.1:2379]
 

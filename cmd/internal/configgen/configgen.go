@@ -139,7 +139,8 @@ func (f File) String() string {
 	b.WriteString("# Replace every " + placeholder + ", and check the addresses.\n")
 	hasDCS := slices.ContainsFunc(configfile.DCSSectionNames(), func(name string) bool { return f[name] != nil })
 	if !hasDCS {
-		b.WriteString("# Add a section for the DCS, such as etcd3: {hosts: \"10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379\"}.\n")
+		b.WriteString("# Add a section for the DCS (distributed configuration store), through which the members elect their leader.\n")
+		b.WriteString("# For example, etcd3: {hosts: \"10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379\"}.\n")
 	}
 	scalars, sections := map[string]any{}, []string{}
 	for name, value := range f {

@@ -80,7 +80,8 @@ func (c *cluster) create(ctx context.Context) error {
 	if err := c.awaitFaultTolerant(ctx); err != nil {
 		return err
 	}
-	c.printStep("ready", "three members with TLS, quorum commit and an embedded etcd after %v", roundDuration(time.Since(began)))
+	c.printStep("ready", "three members with TLS and quorum commit after %v", roundDuration(time.Since(began)))
+	c.printStep("", "they elect the leader through a DCS (distributed configuration store), here an embedded etcd")
 	c.writer, err = startWriter(ctx, c.members)
 	return err
 }
