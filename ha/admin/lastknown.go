@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/diagnose/check"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -38,8 +37,7 @@ type CachedDCSInfo struct {
 type DCSOutageError struct {
 	DCS     error
 	Members error // nil if the client knows no member
-	// Remedy tells how to restore an embedded DCS if it has lost its majority. It is empty unless [Config.EmbeddedDCS]
-	// is set.
+	// Remedy tells how to restore an embedded DCS. It is empty unless [Config.EmbeddedDCS] is set.
 	Remedy string
 }
 
@@ -105,7 +103,7 @@ func (c *Client) LastKnownStatus(ctx context.Context) (Status, error) {
 func (c *Client) newDCSOutageError(dcsErr, membersErr error) error {
 	err := &DCSOutageError{DCS: dcsErr, Members: membersErr}
 	if c.config.EmbeddedDCS {
-		err.Remedy = check.LostMajorityRemedy(dcs.Snapshot{}, "")
+		err.Remedy = check.EmbeddedDCSRemedy
 	}
 	return err
 }
@@ -143,7 +141,7 @@ func (c *Client) statusFromCachedSnapshot(cached rest.DCSSnapshot, url string) (
 	status := newStatus(name, ops.NewState(cached.Snapshot()))
 	status.Cached = &CachedDCSInfo{Member: cached.By, ReadAt: cached.At, Stale: cached.Stale, Error: cached.Error, APIURL: url}
 	if cached.Stale && c.config.EmbeddedDCS {
-		status.Cached.Remedy = check.LostMajorityRemedy(status.Snapshot, cached.By)
+		status.Cached.Remedy = check.EmbeddedDCSRemedy
 	}
 	return status, nil
 }

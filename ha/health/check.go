@@ -18,6 +18,10 @@ type CheckResult struct {
 	Cluster string    `json:"cluster"`
 	At      time.Time `json:"at"`
 	Leader  string    `json:"leader,omitempty"`
+	// Writes says in one sentence whether applications can write. It is empty if the check could not be run.
+	Writes string `json:"writes,omitempty"`
+	// StatusPage is the URL of the status page of a member that has responded, or empty.
+	StatusPage string `json:"status_page,omitempty"`
 	// Members lists the members that were queried, whether or not they responded.
 	Members []string `json:"members"`
 	// Failover is nil if the facts do not allow a forecast.
@@ -77,8 +81,10 @@ func (r CheckResult) Text() string {
 		// In the output of a Nagios plugin, a vertical bar starts the performance data.
 		b.WriteString(strings.ReplaceAll(replaceControlChars(fmt.Sprintf(format, args...)), "|", "/") + "\n")
 	}
-	groups := groupFindings(r.Findings)
 	line("%s: %s", strings.ToUpper(string(r.Verdict)), r.Summary())
+	if r.Writes != "" {
+		line("Writes:   %s", r.Writes)
+	}
 	line("Failover: %s", r.describeFailover())
 	if s := r.LeaderSilence; s != nil {
 		line("Silence:  the leader's longest was %.2f s, seen by %s at %s; leader_silence_tolerance is %g s",
@@ -109,28 +115,35 @@ func (r CheckResult) Text() string {
 	if len(r.Verifications) > 0 {
 		line("Data:     %s", r.describeVerifications())
 	}
-	for _, g := range groups {
-		label := strings.ToUpper(string(g.Severity))
-		if g.Severity == SeverityOK {
+	for _, d := range Diagnose(r.Findings) {
+		label := strings.ToUpper(string(d.Severity))
+		if d.Severity == SeverityOK {
 			label = "NOTE"
 		}
-		line("")
-		line("%s %s", label, findingTitle(g))
-		line("  Cause:  %s", g.Cause)
-		line("  Remedy: %s", g.Remedy)
+		for _, f := range d.Causes {
+			line("")
+			line("%s %s", label, findingTitle(f))
+			line("  Cause:  %s", f.Cause)
+			line("  Remedy: %s", f.Remedy)
+		}
+		for _, f := range d.Consequences {
+			line("  Consequence: %s %s", strings.ToUpper(string(f.Severity)), findingTitle(f))
+			line("    %s", f.Cause)
+			line("    If it remains: %s", f.Remedy)
+		}
 	}
 	return b.String()
 }
 
-// maxSummaryFindings is the number of findings that the first line names.
+// maxSummaryFindings is the number of causes that the first line names.
 const maxSummaryFindings = 4
 
-// Summary names the cluster and its most severe findings.
+// Summary names the cluster and the most severe causes among its findings.
 func (r CheckResult) Summary() string {
 	var titles []string
-	for _, g := range groupFindings(r.Findings) {
-		if g.Severity != SeverityOK && !slices.Contains(titles, findingTitle(g)) {
-			titles = append(titles, findingTitle(g))
+	for _, d := range Diagnose(r.Findings) {
+		if d.Severity != SeverityOK {
+			titles = append(titles, d.Title())
 		}
 	}
 	if more := len(titles) - maxSummaryFindings; more > 0 {
@@ -145,29 +158,6 @@ func (r CheckResult) Summary() string {
 		return "cluster " + r.Cluster + " is healthy"
 	}
 	return "cluster " + r.Cluster + ": " + strings.Join(titles, ", ")
-}
-
-func findingTitle(f Finding) string {
-	if f.Member == "" {
-		return string(f.Code)
-	}
-	return fmt.Sprintf("%s (%s)", f.Code, f.Member)
-}
-
-// groupFindings merges findings that differ only in their member. Member is then a list.
-func groupFindings(findings []Finding) (groups []Finding) {
-	for _, f := range findings {
-		i := slices.IndexFunc(groups, func(g Finding) bool {
-			g.Member = f.Member
-			return g == f
-		})
-		if i < 0 {
-			groups = append(groups, f)
-		} else {
-			groups[i].Member += ", " + f.Member
-		}
-	}
-	return groups
 }
 
 func (r CheckResult) describeFailover() string {

@@ -29,4 +29,6 @@ type Finding struct {
 	Member   string       `json:"member,omitempty"` // empty if it concerns the whole cluster
 	Cause    string       `json:"cause"`
 	Remedy   string       `json:"remedy"`
+	// CausedBy is the code of the finding from which this one follows, or empty. That finding follows from no other. See [Diagnose].
+	CausedBy problem.Code `json:"caused_by,omitempty"`
 }

@@ -154,7 +154,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, o.Members, 2)
 		require.False(t, o.Healthy)
-		require.Equal(t, b.leader().name+" is the leader and accepts writes. Warning: "+gone.name+" recently left the cluster",
+		require.Equal(t, b.leader().name+" is the leader and accepts writes, but "+gone.name+" recently left the cluster",
 			o.Summary)
 		<-gone.done
 		b.start(gone.name)

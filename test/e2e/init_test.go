@@ -243,7 +243,7 @@ func TestPrivilegedInitBehindFirewall(t *testing.T) {
 	}
 	awaitCheck("^OK")
 	firewall("add")
-	awaitCheck("(?s)^CRITICAL.*failover_impossible.*link_broken.*embedded DCS on pg3")
+	awaitCheck("(?s)^CRITICAL.*link_broken.*embedded DCS on pg3.*Consequence: CRITICAL failover_impossible")
 	firewall("delete")
 	awaitCheck("^OK")
 }

@@ -56,7 +56,7 @@ func (a *app) printExplanation(o overview.Overview, names []string, how explainO
 			return fmt.Errorf("%s is not a member of the cluster; the members are %s", name, strings.Join(all, ", "))
 		}
 	}
-	verdictColor, verdict := clusterVerdict(o)
+	severity := o.Severity()
 	if len(names) > 0 {
 		o.Members = slices.DeleteFunc(o.Members, func(m overview.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
@@ -72,7 +72,7 @@ func (a *app) printExplanation(o overview.Overview, names []string, how explainO
 		return fmt.Errorf("outage %d does not exist; the number of recorded outages is %d", how.outageNumber, len(o.Outages))
 	}
 	a.jsonResult = o
-	a.printVerdict(verdictColor, verdict, o.Summary)
+	a.printVerdict(severityColor(severity), strings.ToUpper(string(severity)), o.Summary)
 	a.printDistinctProblems(o.Members)
 	if len(names) == 0 {
 		a.wrapNotes = true
@@ -89,27 +89,6 @@ func (a *app) printExplanation(o overview.Overview, names []string, how explainO
 	a.printOutages(o, how)
 	a.printNonOutageIncidents(o, how.showAll)
 	return nil
-}
-
-// clusterVerdict classifies the state of a cluster.
-func clusterVerdict(o overview.Overview) (color, string) {
-	var leader overview.MemberOverview
-	for _, m := range o.Members {
-		if m.Name == o.Leader {
-			leader = m
-		}
-	}
-	switch {
-	case o.Healthy:
-		return green, "HEALTHY"
-	case o.Leader == "":
-		return red, "NO LEADER"
-	case o.AcceptsWrites, leader.Reachable && leader.Role == "standby leader":
-		return yellow, "DEGRADED"
-	case !leader.Reachable:
-		return red, "LEADER UNREACHABLE"
-	}
-	return red, "NOT WRITABLE"
 }
 
 func (a *app) printLeader(o overview.Overview) {

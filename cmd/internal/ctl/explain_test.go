@@ -15,7 +15,7 @@ import (
 // TestExplain checks the text and JSON formatting of an overview. internal/testing/sim/simcluster checks its contents.
 func TestExplain(t *testing.T) {
 	responses := statuses()
-	require.Regexp(t, `^DEGRADED: (?s:.*)not_streaming`, program(t, responses)("explain"), "check would not say OK")
+	require.Regexp(t, `^WARNING: (?s:.*)not_streaming`, program(t, responses)("explain"), "check would not say OK")
 	responses["pg2 /patroni"] = strings.Replace(responses["pg2 /patroni"], "{", `{"replication_state":"streaming",`, 1)
 	runCommand := program(t, responses)
 	all := runCommand("explain")
@@ -28,7 +28,7 @@ func TestExplain(t *testing.T) {
 	} {
 		require.Contains(t, all, part)
 	}
-	require.Regexp(t, "^HEALTHY: pg1 ", all)
+	require.Regexp(t, "^OK: pg1 ", all)
 	one := runCommand("explain", "pg2")
 	require.Contains(t, one, "  If it fails:    pg1 remains the leader")
 	require.NotContains(t, one, "pg1 (leader")
@@ -47,7 +47,7 @@ func TestExplain(t *testing.T) {
 // If no member responds, explain uses the DCS alone.
 func TestExplainWithoutMembers(t *testing.T) {
 	all := program(t, nil)("explain")
-	require.Regexp(t, "^LEADER UNREACHABLE: pg1 ", all)
+	require.Regexp(t, "^CRITICAL: pg1 ", all)
 	require.Contains(t, all, "\n  Candidate:      cannot be promoted: ")
 	require.Contains(t, all, "\n  If it fails:    the cluster is left without a leader: no other member is reachable")
 }

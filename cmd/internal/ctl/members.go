@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -105,7 +106,7 @@ func (a *app) listCommand() *cobra.Command {
 				a.printHealthFindings(o, problemcode.NewBinaries)
 				if verbose {
 					a.printFencingAndGuarantees(o)
-				} else if o.Survival != "" {
+				} else if o.Survival != "" && o.Severity() != health.SeverityCritical { // It would read as an all-clear.
 					a.printTableFootnote(" ", o.Survival)
 				}
 				return nil
@@ -376,7 +377,7 @@ func cellColor(column, text string) color {
 		return noColor
 	case text == string(admin.StateRunning) || text == admin.ReplicationStreaming:
 		return green
-	case text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
+	case text == stateDown || text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow

@@ -196,6 +196,7 @@ func TestJSONOutput(t *testing.T) {
 		"restart":            {"--force", `"name": "pg2"`},
 		"resume":             {"", `"ok": false`},
 		"show-config":        {"", `"ttl": 8`},
+		"status":             {"", `"writes": "applications can write to pg1"`},
 		"switchover":         {"--force", `"cluster": "demo"`},
 		"token list":         {"", "[]"},
 		"topology":           {"", `"upstream": "pg1"`},

@@ -86,7 +86,7 @@ func (s *session) warnOfCachedCopy(cached admin.CachedDCSInfo) {
 		fmt.Fprintf(s.app.Err, "warning: the last read by %s failed: %s\n", cached.Member, cached.Error)
 	}
 	if cached.Remedy != "" {
-		fmt.Fprintln(s.app.Err, "hint:", cached.Remedy)
+		fmt.Fprintln(s.app.Err, "hint:", cached.Remedy+"; `pgregent status` shows which machines respond")
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *session) warnOfCachedCopy(cached admin.CachedDCSInfo) {
 func (s *session) explainDCSOutage(outage *admin.DCSOutageError) error {
 	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
 	if outage.Remedy != "" {
-		hint += "\nIf the majority is lost, " + outage.Remedy + "."
+		hint += "\nTo restore it, " + outage.Remedy + "."
 	}
 	if outage.Members == nil {
 		return fmt.Errorf("%w\n%s", outage, hint)

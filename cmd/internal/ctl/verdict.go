@@ -20,7 +20,7 @@ func (a *app) printHealthFindings(o overview.Overview, described ...problem.Code
 	}
 	result := health.CheckResult{Cluster: o.Scope, Findings: v.Findings}
 	a.printTableFootnote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
-		result.Summary()+"; run `pgregent check` for the remedies")
+		result.Summary()+"; run `pgregent status` for the remedy")
 	for _, f := range v.Findings {
 		switch {
 		case isRedundantFinding(o, f), slices.Contains(described, f.Code):

@@ -2,7 +2,6 @@ package check
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -81,12 +80,15 @@ func Evaluate(facts Facts, options Options) Result {
 	e.checkProbes()
 	e.checkAnyWALArchived()
 	e.demoteAcknowledgedWarnings()
+	result.Writes = e.describeWrites()
+	result.StatusPage = e.statusPage()
 
 	for _, f := range e.findings {
 		if !slices.Contains(options.IgnoredCodes, string(f.Code)) {
 			result.Findings = append(result.Findings, f)
 		}
 	}
+	e.markConsequences(result.Findings)
 	slices.SortStableFunc(result.Findings, func(a, b Finding) int { return severityRank(b.Severity) - severityRank(a.Severity) })
 	if len(result.Findings) > 0 {
 		result.Verdict = result.Findings[0].Severity
@@ -167,8 +169,14 @@ func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 func (e *evaluation) checkMissingMembers() {
 	for _, slot := range e.clusterState.Status.RetainSlots {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
-			e.addFinding(problemcode.MemberMissing, slot, "the member has left the DCS: its agent has stopped or cannot reach the DCS",
-				"start its machine and its agent; if it is gone on purpose, run `pgregent member remove NAME`")
+			name := slot
+			for _, voter := range forecast.EmbeddedDCSVoters(e.Snapshot).Names {
+				if slotname.ForMember(voter) == slot {
+					name = voter
+				}
+			}
+			e.addFinding(problemcode.MemberMissing, name, name+" is down: its agent has stopped or cannot reach the DCS",
+				"start its machine and its agent; if it is gone for good, run `pgregent member remove "+printable(name)+"`")
 		}
 	}
 }
@@ -256,7 +264,7 @@ func (e *evaluation) checkUpgradeCutover() bool {
 // checkAvailability reports whether the cluster accepts writes now and whether it would after a failure of the leader.
 // It returns the forecast for that failure, or nil if a member withholds its status.
 func (e *evaluation) checkAvailability() *Failover {
-	if slices.ContainsFunc(e.Members, func(m Member) bool { return errors.Is(m.Err, rest.ErrNoStatus) }) {
+	if slices.ContainsFunc(e.Members, Member.refusesStatus) {
 		return nil
 	}
 	leader := e.clusterState.Leader.Name

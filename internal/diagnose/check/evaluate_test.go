@@ -553,6 +553,7 @@ func TestText(t *testing.T) {
 		m.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: "custom", Cause: "a|b\nOK:\x1b[2J", Remedy: "fix it"}}
 	}
 	require.Equal(t, `WARNING: cluster demo: custom (pg2, pg3)
+Writes:   applications can write to pg1
 Failover: pg2 would take over; commits that have not reached it would be lost (now 1000 bytes of WAL)
 Members:  pg1 (leader), pg2, pg3
 

@@ -1,46 +1,66 @@
 package check
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
-	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// LostMajorityRemedy returns the remedy for an embedded DCS that the member survivor cannot read. snap is that member's
-// last copy of the DCS, and may be empty. A member cannot distinguish lost machines from a partition, in which a recovery
-// would create a second primary, so the text states the condition.
-func LostMajorityRemedy(snap dcs.Snapshot, survivor string) string {
-	const restore = "start a majority of the machines of the embedded DCS, or repair the network between them"
-	voters := forecast.EmbeddedDCSVoters(snap)
-	if !voters.Embedded() || survivor == "" {
-		return restore + "; only if they are off for good, run `pgregent dcs recover` on a remaining member"
-	}
-	others := voters.Names
-	state := cluster.FromSnapshot(snap)
-	for _, m := range state.KnownMembers(true) {
-		others = append(others, m.Name)
-	}
-	slices.Sort(others)
-	others = slices.DeleteFunc(slices.Compact(others), func(name string) bool { return name == survivor })
-	if len(others) == 0 {
-		return "read the log of the embedded etcd on " + survivor
-	}
-	return fmt.Sprintf("%s; only if all other machines are off for good, run `pgregent dcs recover --lost %s` on %s",
-		restore, strings.Join(others, ","), survivor)
-}
+// EmbeddedDCSRemedy is the remedy for an embedded DCS that cannot be read for an unknown reason. It does not name
+// `pgregent dcs recover`, which creates a second primary if the other machines are running.
+const EmbeddedDCSRemedy = "start the machines of the embedded DCS that are down; if they are running, check the network between " +
+	"them, name resolution and their disks"
 
 // dcsRemedy returns the remedy for a DCS that this host cannot read.
 func (e *evaluation) dcsRemedy() string {
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
+	isOutage := e.Copy != nil && e.Copy.Stale
 	switch {
 	case e.Copy == nil && e.EmbeddedDCS:
-		return LostMajorityRemedy(e.Snapshot, "")
-	case e.Copy == nil || !e.Copy.Stale:
-	case forecast.EmbeddedDCSVoters(e.Snapshot).Embedded():
-		return LostMajorityRemedy(e.Snapshot, e.Copy.By)
+		return EmbeddedDCSRemedy + "; if most of them are lost for good, see docs/tasks/embedded-dcs.md"
+	case !isOutage || !voters.Embedded():
+		return "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
 	}
-	return "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
+	others := slices.DeleteFunc(e.machines(), func(name string) bool { return name == e.Copy.By })
+	switch {
+	case len(others) == 0:
+		return "read the log of the embedded etcd on " + e.Copy.By
+	case slices.ContainsFunc(others, func(name string) bool { return !e.mayBeOff(name) }):
+		return EmbeddedDCSRemedy
+	}
+	// A member cannot distinguish lost machines from a partition, so the text states the condition.
+	return fmt.Sprintf("start %s, or repair the network; only if all other machines are off for good, run "+
+		"`pgregent dcs recover --lost %s` on %s", strings.Join(others, " and "), strings.Join(others, ","), e.Copy.By)
+}
+
+// machines returns the sorted names of all members and voters, including members whose keys have expired.
+func (e *evaluation) machines() []string {
+	names := forecast.MemberAndVoterNames(e.Snapshot)
+	for _, m := range e.clusterState.KnownMembers(true) {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// mayBeOff reports whether nothing shows that a machine is running. A name that cannot be resolved says nothing about its machine.
+func (e *evaluation) mayBeOff(name string) bool {
+	m, _ := e.respondingMember(name)
+	_, isUnresolved := errors.AsType[*net.DNSError](m.Err)
+	return e.isDown(name) && !isUnresolved
+}
+
+// isPartOfLostMajority reports whether the finding is about a machine that is down, and so many are that the embedded DCS has no
+// majority. Witnesses count as running, because nothing is known about them without the DCS.
+func (e *evaluation) isPartOfLostMajority(f Finding) bool {
+	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
+	running := slices.DeleteFunc(slices.Clone(voters.Names), func(name string) bool {
+		m, _ := e.respondingMember(name)
+		return m.Err != nil && e.mayBeOff(name)
+	})
+	return e.isDCSOutage() && e.mayBeOff(f.Member) && voters.Embedded() && len(running) < voters.Majority()
 }

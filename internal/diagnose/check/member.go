@@ -24,6 +24,9 @@ func (m Member) agentStatus() rest.PgregentStatus {
 	return *m.Status.Pgregent
 }
 
+// refusesStatus reports whether something responds at the member's address, but does not return a status.
+func (m Member) refusesStatus() bool { return errors.Is(m.Err, rest.ErrNoStatus) }
+
 func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.InRecovery }
 
 // describeState returns the member's state and its agent's last decision, if that is known and does not just repeat a problem.
@@ -62,7 +65,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 	if e.checkUnknownCA(m) {
 		return
 	}
-	if errors.Is(m.Err, rest.ErrNoStatus) {
+	if m.refusesStatus() {
 		e.addFinding(problemcode.MemberAccessDenied, m.Name,
 			fmt.Sprintf("its REST API does not return a status: %v", m.Err),
 			"check ctl.authentication, ctl.cacert and ctl.certfile here, and the restapi section and certificate of the member")
@@ -72,7 +75,7 @@ func (e *evaluation) reportNoStatus(m Member) {
 	if m.Name == e.clusterState.Leader.Name {
 		severity = Critical
 	}
-	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("its REST API is unreachable: %v", m.Err),
+	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("%s is down or unreachable: %v", m.Name, m.Err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
 	e.checkLastKnownProblems(m)
 }

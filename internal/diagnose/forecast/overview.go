@@ -338,7 +338,7 @@ func (s *clusterView) summary(o overview.Overview) (text string, healthy bool) {
 	case len(issues) == 0:
 		return fmt.Sprintf("%s; %d of %d replicas can be promoted", text, eligibleCount, len(o.Members)-1), true
 	}
-	return text + ". Warning: " + strings.Join(issues, "; "), false
+	return text + ", but " + strings.Join(issues, "; "), false
 }
 
 // errNotPolled is the error of a member that was not polled.

@@ -12,9 +12,6 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// remedyRecoverMajority is the remedy for an embedded DCS whose majority does not come back.
-const remedyRecoverMajority = "if the lost machines are off for good, run `pgregent dcs recover` on a remaining member"
-
 // EmbeddedDCSVoters returns the voters of the embedded DCS, or the zero value if the DCS is external.
 func EmbeddedDCSVoters(snap dcs.Snapshot) cluster.DCSVoters {
 	item, _ := snap.Item(cluster.KeyDCSVoters)
@@ -79,9 +76,6 @@ func (w *simulation) lostMajorityRemedies() []string {
 	} else if len(failedEtcd) > 0 {
 		remedies = append(remedies,
 			repair+strings.Join(failedEtcd, " and ")+", and "+restoreMemberRemedy(formatAnyOf(stillMissing, offline)))
-	}
-	if len(w.survivors) > 0 {
-		remedies = append(remedies, remedyRecoverMajority)
 	}
 	return remedies
 }

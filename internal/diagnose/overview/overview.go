@@ -63,6 +63,20 @@ func (o *Overview) SetVerdict(v api.Verdict) {
 	o.Healthy = o.Healthy && v.Severity == health.SeverityOK
 }
 
+// Severity returns the severity of the verdict. A program that embeds a member may have none, and it is then derived from
+// Healthy and AcceptsWrites.
+func (o *Overview) Severity() health.Severity {
+	switch {
+	case o.Verdict != nil:
+		return o.Verdict.Severity
+	case o.Healthy:
+		return health.SeverityOK
+	case o.AcceptsWrites:
+		return health.SeverityWarning
+	}
+	return health.SeverityCritical
+}
+
 // MemberOverview is one member of an Overview.
 type MemberOverview struct {
 	Name     string       `json:"name"`

@@ -22,6 +22,7 @@ const data = {
 const view = {
 	exact: false, // show values without rounding
 	expandedMembers: new Set(),
+	expandedCauses: new Set(), // codes of the findings whose consequences are shown
 	selectedStart: Date.parse(location.hash.slice(1)), // start of the selected outage, or NaN
 	outageRows: 5,
 	span: 0, // length of the timeline
@@ -45,7 +46,7 @@ const decodeCluster = raw => ({
 	acceptsWrites: raw.accepts_writes,
 	healthy: raw.healthy,
 	severity: raw.verdict?.severity,
-	findings: raw.verdict?.findings,
+	findings: raw.verdict?.findings?.map(decodeFinding),
 	backups: raw.verdict?.backups && decodeBackups(raw.verdict.backups),
 	proxies: raw.verdict?.proxies ?? [],
 	paused: raw.paused,
@@ -60,6 +61,15 @@ const decodeCluster = raw => ({
 	outages: (raw.outages ?? []).map(decodeOutage),
 	missingEvents: raw.missing_events ?? [],
 	incidents: (raw.incidents ?? []).map(decodeIncident),
+})
+
+const decodeFinding = raw => ({
+	code: raw.code,
+	severity: raw.severity,
+	member: raw.member,
+	cause: raw.cause,
+	remedy: raw.remedy,
+	causedBy: raw.caused_by,
 })
 
 const decodeBackups = raw => ({
@@ -246,24 +256,31 @@ const isLeader = member => member.name === data.cluster.leader
 const replicas = () => data.cluster.members.filter(member => !isLeader(member))
 const ongoingOutage = () => data.outages[0]?.end === 0 ? data.outages[0] : undefined
 
-// verdict returns the cluster's state in a few words, its severity, and an optional qualifier.
+// The words for severity are those of pgregent check.
+const SEVERITIES = {
+	ok: { tone: 'ok', title: 'OK' },
+	warning: { tone: 'warning', title: 'Warning' },
+	unknown: { tone: 'muted', title: 'Unknown' },
+	critical: { tone: 'critical', title: 'Critical' },
+}
+
+// verdict returns the cluster's severity, and an optional note on its state.
 function verdict() {
 	const { cluster } = data
 	const leader = cluster.members.find(isLeader)
-	if (leader && !leader.reachable) {
-		const note = leader.lastSeen && `last seen ${formatDuration(clock() - leader.lastSeen)} ago`
-		return { tone: 'critical', title: 'Leader unreachable', note }
-	}
 	const standbyCluster = leader?.role === 'standby leader'
-	if (!cluster.acceptsWrites && !standbyCluster) {
-		const outage = ongoingOutage()
-		const note = outage && `for ${downtime(outage)}${outage.presumedBy ? `, according to ${outage.presumedBy}` : ''}`
-		return { tone: 'critical', title: leader ? 'Not accepting writes' : 'No leader', note }
+	const serves = cluster.acceptsWrites || standbyCluster && leader.reachable
+	const severity = SEVERITIES[cluster.severity ?? (cluster.healthy ? 'ok' : serves ? 'warning' : 'critical')]
+	if (leader && !leader.reachable) {
+		return { ...severity, note: `leader unreachable${leader.lastSeen ? `, last seen ${formatDuration(clock() - leader.lastSeen)} ago` : ''}` }
 	}
-	const note = standbyCluster && 'standby cluster'
-	if (cluster.severity === 'critical') return { tone: 'critical', title: 'Critical', note }
-	if (cluster.paused) return { tone: 'warning', title: 'Paused', note: 'automatic failover is disabled' }
-	return cluster.healthy ? { tone: 'ok', title: 'Healthy', note } : { tone: 'warning', title: 'Degraded', note }
+	if (!serves) {
+		const outage = ongoingOutage()
+		const duration = outage ? ` for ${downtime(outage)}${outage.presumedBy ? `, according to ${outage.presumedBy}` : ''}` : ''
+		return { ...severity, note: (leader ? 'not accepting writes' : 'no leader') + duration }
+	}
+	if (cluster.paused) return { ...severity, note: 'paused, so automatic failover is disabled' }
+	return { ...severity, note: standbyCluster && 'standby cluster' }
 }
 
 function renderHealth() {
@@ -271,10 +288,17 @@ function renderHealth() {
 	const current = verdict()
 	const { tone, title, note } = staleReason ? { tone: 'muted', title: 'Unknown', note: `last known state: ${current.title}` } : current
 	const findings = cluster.findings ?? cluster.members.flatMap(({ name, problems }) => problems.map(cause => ({ member: name, cause })))
-	const problems = findings.map(({ severity, member, cause, remedy }) => h('li', null,
-		h('span', { class: classes('dot', severity === 'critical' ? 'critical' : 'warning') }),
-		h('b', null, member ?? cluster.scope), ': ', cause, remedy && `; ${remedy}`))
-
+	const describe = ({ member, cause, remedy }) => [h('b', null, member ?? cluster.scope), ': ', cause, remedy && `; ${remedy}`]
+	const causes = findings.filter(finding => !finding.causedBy)
+	const problems = causes.map(finding => {
+		const isLastOfCode = finding === causes.findLast(other => other.code === finding.code)
+		const consequences = findings.filter(other => other.causedBy && other.causedBy === finding.code)
+		const isCritical = [finding, ...consequences].some(({ severity }) => severity === 'critical')
+		return h('li', null, h('span', { class: classes('dot', isCritical ? 'critical' : 'warning') }), describe(finding),
+			isLastOfCode && consequences.length && h('details', { open: view.expandedCauses.has(finding.code), 'data-code': finding.code },
+				h('summary', null, `Consequences: ${[...new Set(consequences.map(({ code }) => code.replaceAll('_', ' ')))].join(', ')}`),
+				consequences.map(consequence => h('p', null, describe(consequence)))))
+	})
 	document.title = `${title} · ${cluster.scope} · pgregent`
 	update('scope', cluster.scope)
 	update('source', h('span', { class: classes('dot', staleReason ? 'muted' : 'ok') }),
@@ -901,6 +925,12 @@ document.addEventListener('click', event => {
 	actions[target.dataset.action](target.value)
 	render()
 })
+
+// Rendering would otherwise close a list of consequences again. The event does not bubble, so it is captured.
+document.addEventListener('toggle', ({ target }) => {
+	if (target.open) view.expandedCauses.add(target.dataset.code)
+	else view.expandedCauses.delete(target.dataset.code)
+}, true)
 
 // On the timeline, dragging pans, pinching or Ctrl+wheel zooms, and a click selects the nearest outage.
 

@@ -36,7 +36,7 @@ func TestLostMachinesAreDiagnosed(t *testing.T) {
 	g.Members[1].Kill()
 	awaitCheck(recovery)
 	terminal := g.NewMember("terminal")
-	terminal.Launch("list", "-c", survivor.Config)
+	terminal.Launch("status", "--verbose", "-c", survivor.Config)
 	terminal.Wait()
 	require.Contains(t, terminal.Log(), recovery)
 
@@ -46,10 +46,10 @@ func TestLostMachinesAreDiagnosed(t *testing.T) {
 	awaitCheck("member_foreign")
 	first.Kill()
 
-	// An agent that has restarted has no copy of the DCS.
+	// An agent that has restarted has no copy of the DCS. It cannot tell which machines are down, so it names only the guide.
 	survivor.Kill()
 	survivor.Start()
-	awaitCheck("pgregent dcs recover")
+	awaitCheck("docs/tasks/embedded-dcs.md")
 	survivor.Run("dcs", "recover", "--lost", "pg1,pg2", "--force")
 	g.Exec("INSERT INTO t VALUES ('recovered')")
 }

@@ -35,11 +35,11 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 		}
 	}
 	awaitVerdict(health.SeverityOK)
-	require.NotContains(t, leader.Run("list"), "pgregent check")
+	require.NotContains(t, leader.Run("list"), "pgregent status")
 
 	witness.Kill()
 	awaitVerdict(health.SeverityCritical)
-	const summary = "CRITICAL: cluster main: failover_impossible, dcs_voter_unreachable (pg3)"
+	const summary = "CRITICAL: cluster main: dcs_voter_unreachable (pg3)"
 	var out string
 	initrig.Await(func() bool { // The witness may have been the raft leader.
 		out, _ = leader.Command("check")

@@ -32,13 +32,13 @@ func TestHealth(t *testing.T) {
 		verdict string
 		change  func(o *overview.Overview)
 	}{
-		{"Degraded", func(o *overview.Overview) { o.Healthy = false }},
+		{"Warning", func(o *overview.Overview) { o.Healthy = false }},
 		{"Critical", func(o *overview.Overview) { o.SetVerdict(api.Verdict{Severity: health.SeverityCritical}) }},
-		{"Paused", func(o *overview.Overview) { o.Healthy, o.Paused = false, true }},
-		{"Not accepting writes", func(o *overview.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
-		{"Healthy standby cluster", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
-		{"Leader unreachable", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
-		{"No leader for 4 min", func(o *overview.Overview) { *o = down() }},
+		{"Warning paused", func(o *overview.Overview) { o.Healthy, o.Paused = false, true }},
+		{"Critical not accepting writes", func(o *overview.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
+		{"OK standby cluster", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
+		{"Critical leader unreachable", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
+		{"Critical no leader for 4 min", func(o *overview.Overview) { *o = down() }},
 	} {
 		o := healthy()
 		c.change(&o)
@@ -49,12 +49,33 @@ func TestHealth(t *testing.T) {
 	require.Empty(t, b.consoleMessages())
 }
 
+// A consequence is folded under its cause, and stays open across updates.
+func TestConsequencesAreFolded(t *testing.T) {
+	b := startBrowser(t)
+	o := healthy()
+	o.SetVerdict(api.Verdict{Severity: health.SeverityCritical, Findings: []health.Finding{
+		{Code: "failover_impossible", Severity: health.SeverityCritical, Cause: "no member would take over", CausedBy: "member_missing"},
+		{Code: "member_missing", Severity: health.SeverityWarning, Member: fra2, Cause: "it is down"},
+	}})
+	n := b.open(o)
+	require.Equal(t, 1, js[int](b, `document.querySelectorAll('#problems li .dot.critical').length`))
+	require.Contains(t, b.textOf("#problems"), "Consequences: failover impossible")
+	require.NotContains(t, b.textOf("#problems"), "no member would take over")
+
+	js[bool](b, `document.querySelector('#problems summary').click(), true`)
+	b.untilText("#problems", "no member would take over")
+	o.Summary = "updated"
+	n.setOverview(o, nil)
+	b.untilText("#verdict", "updated")
+	require.Contains(t, b.textOf("#problems"), "no member would take over")
+}
+
 // TestMembers checks that the verdict and the member table fit on the first screen, and that details open on demand.
 func TestMembers(t *testing.T) {
 	b := startBrowser(t)
 	o := healthy()
 	b.open(o)
-	require.Equal(t, "Healthy", b.textOf("h1"))
+	require.Equal(t, "OK", b.textOf("h1"))
 	require.Contains(t, b.textOf("#verdict"), o.Summary)
 	require.Regexp(t, `Quorum standby\s+Streaming\s+10.8.0.7:5432\s+9\s+2B/5CEF0000\s+1.1 MB\s+Eligible`, b.textOf("#members"))
 	for _, width := range []int64{360, 1200} {
@@ -307,16 +328,16 @@ func TestLive(t *testing.T) {
 	o = down()
 	n.setOverview(o, nil)
 	b.untilText("#announcement", o.Summary)
-	require.Contains(t, js[string](b, `document.title`), "No leader")
+	require.Contains(t, js[string](b, `document.title`), "Critical")
 	require.Contains(t, b.textOf("#outages"), o.Incidents[0].Text)
 	b.press(ams1)
 	b.untilText("#members", "Last seen\n2026-06-15 11:57:00")
 
 	n.setOverview(overview.Overview{}, errors.New("the DCS is unreachable"))
 	b.untilText("#stale", "The DCS is unreachable. Showing data from 2026-06-15 12:00:00")
-	require.Equal(t, "Unknown last known state: No leader", b.textOf("h1"))
+	require.Equal(t, "Unknown last known state: Critical", b.textOf("h1"))
 	n.setOverview(healthy(), nil)
-	b.untilText("h1", "Healthy")
+	b.untilText("h1", "OK")
 
 	require.NoError(t, s.Shutdown(context.Background()))
 	b.untilText("#stale", "No connection to this member")

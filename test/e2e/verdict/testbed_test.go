@@ -31,6 +31,7 @@ type testbed struct {
 	suspended   []*os.Process
 	repaired    bool
 	lastReport  string
+	lastStatus  string
 }
 
 // sharedT reports failures to the current subtest, but postpones cleanup until the testbed is destroyed.

@@ -50,41 +50,43 @@ type condition struct {
 	delay time.Duration
 }
 
-func TestVerdict(t *testing.T) {
-	var b *testbed
-	discard := func(t *testing.T) {
-		if b != nil {
-			b.destroy(t)
-			b = nil
-		}
-	}
-	defer discard(t)
+// sharedTestbed lets one condition after another use the same cluster, for as long as it can be reset.
+type sharedTestbed struct{ b *testbed }
 
+func (s *sharedTestbed) discard(t *testing.T) {
+	if s.b != nil {
+		s.b.destroy(t)
+		s.b = nil
+	}
+}
+
+// try injects a condition and calls judge, which fails the test if the reports on it are wrong.
+func (s *sharedTestbed) try(t *testing.T, c condition, judge func(*testbed)) {
+	reusable := false
+	defer func() {
+		if !reusable {
+			s.discard(t)
+		}
+	}()
+	if s.b == nil {
+		s.b = &testbed{}
+		s.b.create(t)
+	}
+	s.b.begin(t, c)
+	require.NoError(t, c.inject(s.b), "inject the condition")
+	judge(s.b)
+	if err := s.b.reset(); err != nil {
+		t.Logf("the cluster cannot be reused: %v", err)
+		return
+	}
+	reusable = true
+}
+
+func TestVerdict(t *testing.T) {
+	testbeds := sharedTestbed{}
+	defer testbeds.discard(t)
 	try := func(t *testing.T, c condition) {
-		reusable := false
-		defer func() {
-			if !reusable {
-				discard(t)
-			}
-		}()
-		if b == nil {
-			b = &testbed{}
-			b.create(t)
-		}
-		b.begin(t, c)
-		require.NoError(t, c.inject(b), "inject the condition")
-		err := b.judge()
-		if known := knownFailures[c.name]; known != nil {
-			require.ErrorIs(t, err, known, "the outcome has changed; update knownFailures")
-			t.Logf("known failure: %v", err)
-			return
-		}
-		require.NoError(t, err)
-		if err := b.reset(); err != nil {
-			t.Logf("the cluster cannot be reused: %v", err)
-			return
-		}
-		reusable = true
+		testbeds.try(t, c, func(b *testbed) { require.NoError(t, b.judge()) })
 	}
 	group := func(name string, conditions []condition) {
 		t.Run(name, func(t *testing.T) {

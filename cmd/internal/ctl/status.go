@@ -1,0 +1,144 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/format/humanize"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
+)
+
+// statusCommand returns the command that shows the result of a check, reduced to what a person needs first.
+func (a *app) statusCommand() *cobra.Command {
+	var verbose bool
+	c := &cobra.Command{
+		Use:   "status [CLUSTER]",
+		Short: "Show whether applications can write, what is wrong, the members and the backups",
+		Long: "Show whether applications can write, what is wrong and what to do first, the members, the backups and the\n" +
+			"address of the status page. The verdict is that of pgregent check, which suits scripts and monitoring.",
+		Args: cobra.MaximumNArgs(1),
+	}
+	c.Flags().BoolVar(&verbose, "verbose", false, "also show every finding with its remedy, as pgregent check does")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		s, options, err := a.newCheckSession(args, admin.DefaultCheckTimeout)
+		if err != nil {
+			return err
+		}
+		defer s.close()
+		result, err := s.admin.Check(c.Context(), options)
+		if err != nil {
+			return s.adaptError(err)
+		}
+		s.adaptFindings(result.Findings)
+		a.jsonResult = result
+		a.printDiagnosis(result)
+		s.printMemberStates(c.Context(), result)
+		a.printLabeledLine("Backups", describeBackupState(result.Backups))
+		a.printLabeledLine("Status page", s.describeStatusPage(result.StatusPage))
+		if verbose {
+			fmt.Fprint(a.Out, "\n", result.Text())
+		}
+		return nil
+	}
+	return a.withJSONFormatFlag(c)
+}
+
+// printDiagnosis prints the verdict, the most severe cause with its remedy, and the titles of any other causes.
+func (a *app) printDiagnosis(result health.CheckResult) {
+	a.printVerdict(severityColor(result.Verdict), strings.ToUpper(string(result.Verdict)), withoutControlChars(result.Writes))
+	alarms := slices.DeleteFunc(health.Diagnose(result.Findings), func(d health.Diagnosis) bool { return d.Severity == health.SeverityOK })
+	if len(alarms) == 0 {
+		return
+	}
+	first := alarms[0]
+	cause := first.Causes[0]
+	problem := cause.Cause
+	if cause.Member != "" && !strings.HasPrefix(problem, cause.Member+" ") {
+		problem = "on " + cause.Member + ", " + problem
+	}
+	var consequences, others []string
+	for _, f := range first.Consequences {
+		if text := strings.ReplaceAll(string(f.Code), "_", " "); !slices.Contains(consequences, text) {
+			consequences = append(consequences, text)
+		}
+	}
+	for _, d := range alarms[1:] {
+		others = append(others, d.Title())
+	}
+	a.printLabeledLine("Problem", withoutControlChars(problem+" ["+first.Title()+"]"))
+	a.printLabeledLine("Consequences", withoutControlChars(strings.Join(consequences, ", ")))
+	a.printLabeledLine("Do this", withoutControlChars(cause.Remedy))
+	if len(others) > 0 {
+		a.printLabeledLine("Other problems", withoutControlChars(strings.Join(others, ", "))+"; --verbose shows them")
+	}
+}
+
+// withoutControlChars removes the characters with which a text from the DCS or from a member could control the terminal.
+func withoutControlChars(text string) string {
+	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
+}
+
+// printMemberStates prints a row for each member in the DCS, and for each machine that the check has found down.
+func (s *session) printMemberStates(ctx context.Context, result health.CheckResult) {
+	status, _ := s.admin.LastKnownStatus(ctx) // The check has reported an unreachable DCS.
+	rows := map[string][]any{}
+	for _, m := range status.Members {
+		lag := ""
+		if !m.Role.IsLeader() && m.Position.LSN != 0 {
+			lag = humanize.Bytes(uint64(m.Position.Lag))
+		}
+		rows[m.Name] = []any{m.Name, titleCaseRole(string(m.Role)), displayState(m), lag}
+	}
+	for _, f := range result.Findings {
+		_, hasKey := status.Member(f.Member)
+		isGone := f.Code == problemcode.MemberMissing || f.Code == problemcode.DCSVoterUnreachable
+		if f.Code == problemcode.MemberUnreachable || isGone && !hasKey && !slices.Contains(result.Members, f.Member) {
+			rows[f.Member] = []any{f.Member, "", stateDown, ""} // Its key, if it has one, is out of date.
+		}
+	}
+	t := table{title: " Cluster: " + result.Cluster + " ", columns: []string{"Member", "Role", "State", "Lag"}, rightAlignedColumns: []string{"Lag"}}
+	t.colorize = func(column, text string) string { return s.app.colorize(cellColor(column, text), text) }
+	for _, name := range sortedKeys(rows) {
+		t.rows = append(t.rows, rows[name])
+	}
+	s.app.printLine("")
+	if len(t.rows) > 0 {
+		t.printPretty(s.app.Out, false)
+	}
+}
+
+// stateDown is shown for a member that does not respond.
+const stateDown = "down"
+
+func describeBackupState(b *health.Backups) string {
+	if b == nil {
+		return "none that pgregent knows of"
+	}
+	return b.Restorable + "; last restore test: " + b.LastTest
+}
+
+// describeStatusPage adds the login of a user with the role read to the address of the page, if the configuration has one whose
+// password is in a file. It never shows a password.
+func (s *session) describeStatusPage(url string) string {
+	users, _ := configfile.Section(s.config.Section("restapi")).Value("access.credentials").([]any)
+	var login string
+	for _, entry := range users {
+		fields, _ := entry.(map[string]any)
+		if user := configfile.Section(fields); user.Text("role") == "read" && user.Text("password_file") != "" {
+			login = cmp.Or(login, fmt.Sprintf(" (user %s, password in %s)", user.Text("name"), user.Text("password_file")))
+		}
+	}
+	if url == "" {
+		return ""
+	}
+	return withoutControlChars(url) + login
+}

@@ -1,0 +1,78 @@
+package health
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Diagnosis is one cause, together with the findings that follow from it.
+type Diagnosis struct {
+	Code problem.Code
+	// Severity is the highest severity among Causes and Consequences.
+	Severity Severity
+	// Causes holds the findings that have Code and follow from no other. In it and in Consequences, findings that differ only in
+	// their member are merged. Member is then a list, as in "pg2, pg3".
+	Causes       []Finding
+	Consequences []Finding
+}
+
+// Diagnose reduces findings to their causes. If the findings are sorted by descending severity, so is the result.
+func Diagnose(findings []Finding) (all []Diagnosis) {
+	for _, f := range mergeMembers(findings) {
+		code := f.Code
+		if f.CausedBy != "" {
+			code = f.CausedBy
+		}
+		// A note does not share the diagnosis of an alarm with the same code.
+		isSame := func(d Diagnosis) bool {
+			return d.Code == code && (d.Severity == SeverityOK) == (f.Severity == SeverityOK)
+		}
+		i := slices.IndexFunc(all, isSame)
+		if i < 0 {
+			i = len(all)
+			all = append(all, Diagnosis{Code: code, Severity: f.Severity})
+		}
+		if f.CausedBy == "" {
+			all[i].Causes = append(all[i].Causes, f)
+		} else {
+			all[i].Consequences = append(all[i].Consequences, f)
+		}
+	}
+	return all
+}
+
+// Title returns the code and the members of the causes, as in "restart_pending (pg2, pg3)".
+func (d Diagnosis) Title() string {
+	var members []string
+	for _, f := range d.Causes {
+		if f.Member != "" && !slices.Contains(members, f.Member) {
+			members = append(members, f.Member)
+		}
+	}
+	return findingTitle(Finding{Code: d.Code, Member: strings.Join(members, ", ")})
+}
+
+func findingTitle(f Finding) string {
+	if f.Member == "" {
+		return string(f.Code)
+	}
+	return string(f.Code) + " (" + f.Member + ")"
+}
+
+// mergeMembers merges findings that differ only in their member.
+func mergeMembers(findings []Finding) (merged []Finding) {
+	for _, f := range findings {
+		i := slices.IndexFunc(merged, func(g Finding) bool {
+			g.Member = f.Member
+			return g == f
+		})
+		if i < 0 {
+			merged = append(merged, f)
+		} else {
+			merged[i].Member += ", " + f.Member
+		}
+	}
+	return merged
+}

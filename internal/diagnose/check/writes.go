@@ -1,0 +1,52 @@
+package check
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// describeWrites says whether an application can write now. It reads the findings before any is ignored, because ignoring one
+// does not change that.
+func (e *evaluation) describeWrites() string {
+	name := e.clusterState.Leader.Name
+	leader, responds := e.respondingMember(name)
+	has := func(codes ...problem.Code) bool {
+		return slices.ContainsFunc(e.findings, func(f Finding) bool {
+			return f.Severity == Critical && f.Member == name && slices.Contains(codes, f.Code)
+		})
+	}
+	switch {
+	case e.clusterState.Config.StandbyCluster:
+		return "this is a standby cluster, which accepts no writes"
+	case len(e.Snapshot.Items) == 0:
+		return "it is unknown whether applications can write"
+	case name == "":
+		return "applications cannot write, because the cluster has no leader"
+	case !responds:
+		return "it is unknown whether applications can write, because the leader, " + name + ", does not respond"
+	case !leader.agentStatus().Writable && !leader.runsAsPrimary():
+		return "applications cannot write, because the leader, " + name + ", is not running as the primary"
+	case has(problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.SyncStandbyNamesUnmet, problemcode.CommitFailed):
+		return "applications cannot write, because commits on " + name + " do not complete"
+	case has(problemcode.NewSessionsFail, problemcode.NewSessionsBlocked, problemcode.DatabaseUnavailable, problemcode.CertificateExpired,
+		problemcode.RouteBroken):
+		return "applications may be unable to connect to the primary, " + name
+	case has(problemcode.DefaultReadOnly, problemcode.DatabaseReadOnly):
+		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
+	}
+	return "applications can write to " + name
+}
+
+// statusPage returns the URL of the status page of a member that has responded, preferably the leader's, or "".
+func (e *evaluation) statusPage() (url string) {
+	for _, m := range e.Members {
+		hasPage := m.Err == nil && m.Status.Pgregent != nil
+		if hasPage && (url == "" || m.Name == e.clusterState.Leader.Name) {
+			url = api.UIURL(m.APIURL)
+		}
+	}
+	return url
+}
