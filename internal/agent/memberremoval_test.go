@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -78,7 +79,14 @@ func TestRemoveMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRemovalTest(t, nil)
 		defer r.stop()
-		missing := func() string { return forecast.NewOverview("demo", r.snapshot(), nil, time.Now()).Departed }
+		missing := func() (names []string) {
+			for _, m := range forecast.NewOverview("demo", r.snapshot(), nil, time.Now()).Members {
+				if m.State == overview.StateDown {
+					names = append(names, m.Name)
+				}
+			}
+			return names
+		}
 
 		restart := r.stopMember()
 		<-time.After(time.Minute)

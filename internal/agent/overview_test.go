@@ -141,7 +141,7 @@ func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 	})
 }
 
-// A stopped replica disappears with its session, but the overview does not report the cluster as healthy.
+// The key of a stopped replica disappears with its session, but the overview still shows the member.
 func TestOverviewWithoutMember(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(10 * time.Second)
@@ -152,10 +152,9 @@ func TestOverviewWithoutMember(t *testing.T) {
 		<-time.After(30 * time.Second)
 		o, err := b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
-		require.Len(t, o.Members, 2)
+		require.Len(t, o.Members, 3)
 		require.False(t, o.Healthy)
-		require.Equal(t, b.leader().name+" is the leader and accepts writes, but "+gone.name+" recently left the cluster",
-			o.Summary)
+		require.Equal(t, b.leader().name+" is the leader and accepts writes, but there is no response from "+gone.name, o.Summary)
 		<-gone.done
 		b.start(gone.name)
 		b.until("it is back", 20*time.Second, b.healthy)

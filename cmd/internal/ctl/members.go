@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -377,7 +378,7 @@ func cellColor(column, text string) color {
 		return noColor
 	case text == string(admin.StateRunning) || text == admin.ReplicationStreaming:
 		return green
-	case text == stateDown || text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
+	case text == overview.StateDown || text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow

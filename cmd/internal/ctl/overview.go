@@ -10,7 +10,7 @@ import (
 )
 
 // printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
-// that recently left the DCS, and the reason why there is no primary.
+// that have left the DCS, and the reason why there is no primary.
 func (s *session) printMemberWarnings(o overview.Overview) {
 	a := s.app
 	if s.status.Moved {
@@ -26,12 +26,9 @@ func (s *session) printMemberWarnings(o overview.Overview) {
 		}
 		consequence := "showing its last state from the DCS"
 		if _, listed := s.status.Member(m.Name); !listed {
-			consequence = "its DCS key has expired, but it is still in the failsafe list"
+			consequence = "it has no key in the DCS; start it, or run `pgregent member remove " + m.Name + "` if it is gone for good"
 		}
 		a.printTableFootnote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
-	}
-	if o.Departed != "" {
-		a.printTableFootnote(" ", o.Departed+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
 	if o.Leader == "" || s.leaderIsStarting() {
 		a.printTableFootnote(" ", o.Summary)

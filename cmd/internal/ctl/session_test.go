@@ -122,13 +122,13 @@ func TestListPrintsCaveats(t *testing.T) {
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	responses := statuses()
-	const line = " pg3 recently left the cluster; check the host and agent, or run pgregent member remove if this is intended\n"
-	require.NotContains(t, program(t, responses)("list"), "left the cluster")
+	const line = " pg3: down; it has no key in the DCS; start it, or run `pgregent member remove pg3` if it is gone for good\n"
+	require.NotContains(t, program(t, responses)("list"), "pg3")
 	responses["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
 	require.Contains(t, program(t, responses)("list"), line)
 
 	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; its DCS key has expired, ")
+	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; it has no key in the DCS; ")
 }
 
 func TestClientConfigurationWarnsOfOmittedMember(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
@@ -102,7 +103,7 @@ func (s *session) printMemberStates(ctx context.Context, result health.CheckResu
 		_, hasKey := status.Member(f.Member)
 		isGone := f.Code == problemcode.MemberMissing || f.Code == problemcode.DCSVoterUnreachable
 		if f.Code == problemcode.MemberUnreachable || isGone && !hasKey && !slices.Contains(result.Members, f.Member) {
-			rows[f.Member] = []any{f.Member, "", stateDown, ""} // Its key, if it has one, is out of date.
+			rows[f.Member] = []any{f.Member, "", overview.StateDown, ""} // Its key, if it has one, is out of date.
 		}
 	}
 	t := table{title: " Cluster: " + result.Cluster + " ", columns: []string{"Member", "Role", "State", "Lag"}, rightAlignedColumns: []string{"Lag"}}
@@ -115,9 +116,6 @@ func (s *session) printMemberStates(ctx context.Context, result health.CheckResu
 		t.printPretty(s.app.Out, false)
 	}
 }
-
-// stateDown is shown for a member that does not respond.
-const stateDown = "down"
 
 func describeBackupState(b *health.Backups) string {
 	if b == nil {

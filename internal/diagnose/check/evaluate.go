@@ -167,14 +167,8 @@ func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 
 // checkMissingMembers reports members that have left the DCS recently. The leader still retains their slots.
 func (e *evaluation) checkMissingMembers() {
-	for _, slot := range e.clusterState.Status.RetainSlots {
-		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot }) {
-			name := slot
-			for _, voter := range forecast.EmbeddedDCSVoters(e.Snapshot).Names {
-				if slotname.ForMember(voter) == slot {
-					name = voter
-				}
-			}
+	for _, name := range forecast.MembersWithRetainedSlots(e.Snapshot) {
+		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slotname.ForMember(name) }) {
 			e.addFinding(problemcode.MemberMissing, name, name+" is down: its agent has stopped or cannot reach the DCS",
 				"start its machine and its agent; if it is gone for good, run `pgregent member remove "+printable(name)+"`")
 		}

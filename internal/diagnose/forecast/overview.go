@@ -79,7 +79,9 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.memberOverview(m))
 	}
-	o.Departed, o.MissingEvents = s.describeDepartedMembers(), s.membersWithoutEvents(o)
+	o.Members = append(o.Members, s.absentMembers()...)
+	slices.SortFunc(o.Members, func(a, b overview.MemberOverview) int { return strings.Compare(a.Name, b.Name) })
+	o.MissingEvents = s.membersWithoutEvents(o)
 	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.leaderPromotedAt()
 	}
@@ -237,16 +239,37 @@ func (s *clusterView) displayRole(m cluster.Member) string {
 	return cluster.RoleReplica
 }
 
-// describeDepartedMembers describes the members that have left the DCS and whose slots the leader still retains.
-func (s *clusterView) describeDepartedMembers() string {
-	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
-		of := func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot }
-		return slices.ContainsFunc(s.KnownMembers(true), of)
-	})
-	if len(names) == 0 {
-		return ""
+// absentMembers returns the machines that belong to the cluster but have no key: those whose slots the leader retains, and the
+// unreachable voters of an embedded DCS. The latter may be witnesses, so they have no role.
+func (s *clusterView) absentMembers() (absent []overview.MemberOverview) {
+	withSlots := MembersWithRetainedSlots(s.snap)
+	names := slices.Concat(withSlots, EmbeddedDCSVoters(s.snap).Unreachable)
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		isSame := func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slotname.ForMember(name) }
+		if slices.ContainsFunc(s.KnownMembers(s.Config.FailsafeMode), isSame) {
+			continue
+		}
+		m := overview.MemberOverview{Name: name, State: overview.StateDown, Next: "cannot be promoted: it is down",
+			Fence: "unknown, because the member is down"}
+		if slices.Contains(withSlots, name) {
+			m.Role = cluster.RoleReplica
+		}
+		absent = append(absent, m)
 	}
-	return strings.Join(names, ", ") + " recently left the cluster"
+	return absent
+}
+
+// MembersWithRetainedSlots returns the members whose slots the leader retains. The DCS has only the names of the slots, so these
+// are returned unless the name of a voter of the embedded DCS matches.
+func MembersWithRetainedSlots(snap dcs.Snapshot) []string {
+	names := slices.Clone(cluster.FromSnapshot(snap).Status.RetainSlots)
+	for _, voter := range EmbeddedDCSVoters(snap).Names {
+		if i := slices.Index(names, slotname.ForMember(voter)); i >= 0 {
+			names[i] = voter
+		}
+	}
+	return names
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
@@ -272,13 +295,11 @@ func (s *clusterView) problems(o overview.Overview) (issues []string, eligibleCo
 		issues = append(issues, "the DCS rejects the leader's writes")
 	}
 	if len(unreachable) > 0 {
-		issues = append(issues, "no response from "+strings.Join(unreachable, ", "))
+		issues = append(issues, "there is no response from "+strings.Join(unreachable, ", "))
 	}
-	if down := EmbeddedDCSVoters(s.snap).Unreachable; len(down) > 0 && !s.dcsDown {
+	isReported := func(name string) bool { return slices.Contains(unreachable, name) }
+	if down := slices.DeleteFunc(EmbeddedDCSVoters(s.snap).Unreachable, isReported); len(down) > 0 && !s.dcsDown {
 		issues = append(issues, "the embedded DCS is unreachable on "+strings.Join(down, ", "))
-	}
-	if o.Departed != "" {
-		issues = append(issues, o.Departed)
 	}
 	if len(unhealthy) > 0 {
 		issues = append(issues, "there are problems on "+strings.Join(unhealthy, ", "))
@@ -349,7 +370,7 @@ func CopyLastContactTimes(members []overview.MemberOverview, last overview.Overv
 	for i := range members {
 		m := &members[i]
 		at := slices.IndexFunc(last.Members, func(o overview.MemberOverview) bool { return o.Name == m.Name })
-		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
+		if isLost := m.State == stateUnreachable || m.State == overview.StateDown; at < 0 || !isLost || !m.LastContact.IsZero() {
 			continue
 		}
 		if m.LastContact = last.Members[at].LastContact; last.Members[at].Reachable {

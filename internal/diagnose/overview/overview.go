@@ -45,8 +45,6 @@ type Overview struct {
 	Sites []health.SiteOverview `json:"sites,omitempty"`
 
 	Members []MemberOverview `json:"members"`
-	// Departed describes members that recently left the cluster, if any.
-	Departed string `json:"departed,omitempty"`
 
 	// Leaderships and Outages are sorted newest first. MissingEvents lists the members whose events are unavailable, which may
 	// leave both incomplete.
@@ -76,6 +74,9 @@ func (o *Overview) Severity() health.Severity {
 	}
 	return health.SeverityCritical
 }
+
+// StateDown is the state of a member that has no key in the DCS, but has not been removed from the cluster.
+const StateDown = "down"
 
 // MemberOverview is one member of an Overview.
 type MemberOverview struct {

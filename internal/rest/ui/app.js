@@ -324,7 +324,7 @@ function stats() {
 		tone: !cluster.leader && 'critical',
 	}, {
 		label: 'Failover candidates',
-		value: `${candidates.length} of ${replicas().length}`,
+		value: `${candidates.length} of ${replicas().filter(member => member.role).length}`, // A witness has no role.
 		note: candidates.map(member => member.name).join(', '),
 		tone: replicas().length > 0 && !candidates.length && 'critical',
 	}, {
@@ -364,7 +364,7 @@ function renderMembers() {
 		const role = capitalize(member.role)
 		const eligibility = member.eligible ? 'Eligible' : h('span', { class: data.cluster.healthy ? 'muted' : 'warning' }, 'Ineligible')
 		const cells = [
-			h('span', { class: classes('badge', isLeader(member) ? 'accent' : 'muted') }, role),
+			role && h('span', { class: classes('badge', isLeader(member) ? 'accent' : 'muted') }, role),
 			[h('span', { class: 'state' }, h('span', { class: classes('dot', memberTone(member)) }), capitalize(memberState(member))),
 				member.pending.length && h('span', { class: 'badge warning' }, 'Restart pending')],
 			h('span', { class: 'host muted' }, member.site ? `${member.host ?? ''} (${member.site})` : member.host),
