@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
@@ -107,7 +106,7 @@ func (a *app) listCommand() *cobra.Command {
 				a.printHealthFindings(o, problemcode.NewBinaries)
 				if verbose {
 					a.printFencingAndGuarantees(o)
-				} else if o.Survival != "" && o.Severity() != health.SeverityCritical { // It would read as an all-clear.
+				} else if o.Survival != "" && !isSurvivalMisleading(o) {
 					a.printTableFootnote(" ", o.Survival)
 				}
 				return nil

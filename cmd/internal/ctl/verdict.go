@@ -47,3 +47,10 @@ func severityColor(s health.Severity) color {
 	colors := map[health.Severity]color{health.SeverityOK: green, health.SeverityWarning: yellow, health.SeverityCritical: red}
 	return cmp.Or(colors[s], bold)
 }
+
+// isSurvivalMisleading reports whether the sentence that the cluster survives a failure would end the report of a critical finding,
+// where it would read as an all-clear.
+func isSurvivalMisleading(o overview.Overview) bool {
+	v := o.Verdict
+	return v != nil && v.Severity == health.SeverityCritical && v.FailoverPossible != nil && *v.FailoverPossible
+}

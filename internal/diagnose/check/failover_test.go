@@ -19,8 +19,8 @@ func withBacklog() *fixture {
 	return f
 }
 
-// failoverLine returns the second line of the text, which describes the failover.
-func (f *fixture) failoverLine() string { return strings.Split(f.evaluate().Text(), "\n")[1] }
+// failoverLine returns the third line of the text, which describes the failover.
+func (f *fixture) failoverLine() string { return strings.Split(f.evaluate().Text(), "\n")[2] }
 
 func TestFailoverIncludesReplayBacklog(t *testing.T) {
 	f := withBacklog()
