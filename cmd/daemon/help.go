@@ -25,9 +25,8 @@ var helpGroups = []struct {
 // helpExamples holds the examples of each command. A line that begins with # is a comment.
 var helpExamples = map[string]string{
 	"pgregent": `
-# Show the members, and explain the state of the cluster.
-pgregent list
-pgregent explain
+# Show whether the cluster needs attention, and what to do.
+pgregent status
 # Make pg2 the leader.
 pgregent switchover --candidate pg2
 # Create a cluster. The output has the command for the other machines.
@@ -71,6 +70,9 @@ pgregent validate --syntax-only pg2.yml`,
 	"pgregent detach": `
 # Stop the agent. Start the new version immediately afterward.
 pgregent detach /etc/pgregent/pg1.yml`,
+
+	"pgregent status": `
+pgregent status`,
 
 	"pgregent list": `
 pgregent list

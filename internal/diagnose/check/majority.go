@@ -21,7 +21,7 @@ func (e *evaluation) dcsRemedy() string {
 	isOutage := e.Copy != nil && e.Copy.Stale
 	switch {
 	case e.Copy == nil && e.EmbeddedDCS:
-		return EmbeddedDCSRemedy + "; if most of them are lost for good, see docs/tasks/embedded-dcs.md"
+		return EmbeddedDCSRemedy + "; if most of them are lost for good, see /usr/share/doc/pgregent/docs/tasks/embedded-dcs.md"
 	case !isOutage || !voters.Embedded():
 		return "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
 	}

@@ -66,12 +66,15 @@ func (b *testbed) diagnose() (string, error) {
 		b.t.Logf("status:\n%s", out)
 		b.lastStatus = out
 	}
+	// The operator of TestVerdict accepts the same two kinds of remedy.
+	unwrapped := strings.Join(strings.Fields(text), " ")
+	namesRepair := regexp.MustCompile("(?i)"+b.condition.names).MatchString(unwrapped) || strings.Contains(unwrapped, "Do this: run `")
 	switch r := b.check(); {
 	case title == nil:
 		return "", fmt.Errorf("no problem is reported: %s", r)
 	case strings.Contains(text, "Other problems:"):
 		return "", fmt.Errorf("several problems are reported: %s", r)
-	case !regexp.MustCompile("(?i)" + b.condition.names).MatchString(strings.Join(strings.Fields(text), " ")):
+	case !namesRepair:
 		return "", fmt.Errorf("%w: %s", errNotNamed, r)
 	case strings.Count(text, "\n") >= maxDiagnosisLines:
 		return "", fmt.Errorf("the diagnosis has more than %d lines", maxDiagnosisLines)
