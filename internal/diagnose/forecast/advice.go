@@ -21,7 +21,7 @@ func (s *clusterView) withAdvice(outages []incident.Outage) []incident.Outage {
 		o := &outages[i]
 		o.PhaseSummary, o.Advice = describePhases(*o), s.outageAdvice(*o)
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
-			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
+			o.Advice += " To inspect the lost transactions, see /usr/share/doc/pgregent/docs/tasks/repair.md."
 		}
 		if len(o.Loss.Slots) > 0 {
 			o.Advice = strings.TrimPrefix(o.Advice, adviceNoAction)
@@ -90,7 +90,7 @@ func (s *clusterView) outageAdvice(o incident.Outage) string {
 		}
 		return ""
 	}
-	return "See " + o.Reason + " in docs/reference/reasons.md."
+	return "See " + o.Reason + " in /usr/share/doc/pgregent/docs/reference/reasons.md."
 }
 
 // describeAvoidableDelays describes the avoidable delays that prolonged an outage.

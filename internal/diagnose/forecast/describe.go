@@ -147,7 +147,7 @@ func describeFailsafe(c cluster.Cluster, statuses []api.PollResult) string {
 		grantors += fmt.Sprintf(", including %s, which may run Patroni", strings.Join(f.Required, " and "))
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s, unless it "+
-		"is an early failover or the leader releases its lease (see docs/internals/arguments.md)", formatCount(f.Grants, "failsafe grant"),
+		"is an early failover or the leader releases its lease (see /usr/share/doc/pgregent/docs/internals/arguments.md)", formatCount(f.Grants, "failsafe grant"),
 		grantors, formatCount(f.Votes, "vote"))
 }
 
