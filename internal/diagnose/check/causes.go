@@ -2,6 +2,7 @@ package check
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -17,6 +18,8 @@ type consequenceRule struct {
 	local, anywhere []problem.Code
 	// explainsMember makes every other finding about the member of the cause a consequence.
 	explainsMember bool
+	// parameter, if not empty, is the PostgreSQL parameter whose value is the cause, and therefore differs between the members.
+	parameter string
 }
 
 // redundancyCodes are the findings that follow when a standby or a vote is lost.
@@ -97,6 +100,12 @@ var consequenceRules = []consequenceRule{{
 	causes: []problem.Code{problemcode.SessionRejected, problemcode.LoginFailed},
 	local:  unusableServerCodes,
 }, {
+	causes:    []problem.Code{problemcode.DefaultReadOnly},
+	parameter: "default_transaction_read_only",
+}, {
+	causes:    []problem.Code{problemcode.SynchronousCommitOff},
+	parameter: "synchronous_commit",
+}, {
 	causes: []problem.Code{problemcode.NewBinaries},
 	local:  []problem.Code{problemcode.NewSessionsFail, problemcode.DatabaseUnavailable},
 }, {
@@ -157,7 +166,8 @@ func (r consequenceRule) mark(cause Finding, findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
 		isLocal := f.Member == cause.Member && (r.explainsMember || slices.Contains(r.local, f.Code))
-		follows := isLocal || slices.Contains(r.anywhere, f.Code)
+		differs := r.parameter != "" && f.Code == problemcode.SettingDiffers && strings.HasPrefix(f.Cause, r.parameter+" ")
+		follows := isLocal || differs || slices.Contains(r.anywhere, f.Code)
 		// A finding that explains others stays a cause, so that CausedBy never leads to a consequence.
 		isCause := f.Code == root || slices.ContainsFunc(findings, func(other Finding) bool { return other.CausedBy == f.Code })
 		if follows && !isCause && f.CausedBy == "" && f.Severity != OK {
