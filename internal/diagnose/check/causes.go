@@ -18,8 +18,8 @@ type consequenceRule struct {
 	local, anywhere []problem.Code
 	// explainsMember makes every other finding about the member of the cause a consequence.
 	explainsMember bool
-	// parameter, if not empty, is the PostgreSQL parameter whose value is the cause, and therefore differs between the members.
-	parameter string
+	// mentioning restricts anywhere to the findings whose text contains it, for codes that have unrelated causes as well.
+	mentioning string
 }
 
 // redundancyCodes are the findings that follow when a standby or a vote is lost.
@@ -100,11 +100,17 @@ var consequenceRules = []consequenceRule{{
 	causes: []problem.Code{problemcode.SessionRejected, problemcode.LoginFailed},
 	local:  unusableServerCodes,
 }, {
-	causes:    []problem.Code{problemcode.DefaultReadOnly},
-	parameter: "default_transaction_read_only",
+	causes:     []problem.Code{problemcode.DefaultReadOnly},
+	anywhere:   []problem.Code{problemcode.SettingDiffers},
+	mentioning: "default_transaction_read_only is ",
 }, {
-	causes:    []problem.Code{problemcode.SynchronousCommitOff},
-	parameter: "synchronous_commit",
+	causes:     []problem.Code{problemcode.SynchronousCommitOff},
+	anywhere:   []problem.Code{problemcode.SettingDiffers},
+	mentioning: "synchronous_commit is ",
+}, {
+	causes:     []problem.Code{problemcode.HBADiffers},
+	anywhere:   []problem.Code{problemcode.ReplicationFailed},
+	mentioning: "pg_hba.conf",
 }, {
 	causes: []problem.Code{problemcode.NewBinaries},
 	local:  []problem.Code{problemcode.NewSessionsFail, problemcode.DatabaseUnavailable},
@@ -140,6 +146,10 @@ var consequenceRules = []consequenceRule{{
 		problemcode.ReplicaLagging, problemcode.StandbyCannotFollow},
 	applies:  func(e *evaluation, f Finding) bool { return f.Member != e.clusterState.Leader.Name },
 	anywhere: []problem.Code{problemcode.FailoverImpossible, problemcode.FailoverBlocksWrites},
+}, {
+	causes:     []problem.Code{problemcode.NoSyncStandby},
+	anywhere:   []problem.Code{problemcode.FailoverImpossible},
+	mentioning: "not a synchronous standby",
 }}
 
 // markConsequences sets CausedBy in the findings that follow from another. A note is neither a cause nor a consequence, because
@@ -166,8 +176,7 @@ func (r consequenceRule) mark(cause Finding, findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
 		isLocal := f.Member == cause.Member && (r.explainsMember || slices.Contains(r.local, f.Code))
-		differs := r.parameter != "" && f.Code == problemcode.SettingDiffers && strings.HasPrefix(f.Cause, r.parameter+" ")
-		follows := isLocal || differs || slices.Contains(r.anywhere, f.Code)
+		follows := isLocal || slices.Contains(r.anywhere, f.Code) && strings.Contains(f.Cause, r.mentioning)
 		// A finding that explains others stays a cause, so that CausedBy never leads to a consequence.
 		isCause := f.Code == root || slices.ContainsFunc(findings, func(other Finding) bool { return other.CausedBy == f.Code })
 		if follows && !isCause && f.CausedBy == "" && f.Severity != OK {
