@@ -147,6 +147,11 @@ var consequenceRules = []consequenceRule{{
 	applies:  func(e *evaluation, f Finding) bool { return f.Member != e.clusterState.Leader.Name },
 	anywhere: []problem.Code{problemcode.FailoverImpossible, problemcode.FailoverBlocksWrites},
 }, {
+	causes:     []problem.Code{problemcode.PromotionBlocked},
+	applies:    func(_ *evaluation, f Finding) bool { return strings.HasPrefix(f.Cause, "pre_promote") },
+	anywhere:   []problem.Code{problemcode.ProgramMissing},
+	mentioning: "pre_promote",
+}, {
 	causes:     []problem.Code{problemcode.NoSyncStandby},
 	anywhere:   []problem.Code{problemcode.FailoverImpossible},
 	mentioning: "not a synchronous standby",

@@ -270,7 +270,7 @@ function verdict() {
 	const leader = cluster.members.find(isLeader)
 	const standbyCluster = leader?.role === 'standby leader'
 	const serves = cluster.acceptsWrites || standbyCluster && leader.reachable
-	const severity = SEVERITIES[cluster.severity ?? (cluster.healthy ? 'ok' : serves ? 'warning' : 'critical')]
+	const severity = SEVERITIES[serves ? cluster.severity ?? (cluster.healthy ? 'ok' : 'warning') : 'critical']
 	if (leader && !leader.reachable) {
 		return { ...severity, note: `leader unreachable${leader.lastSeen ? `, last seen ${formatDuration(clock() - leader.lastSeen)} ago` : ''}` }
 	}

@@ -22,7 +22,7 @@ var singleCauses = []string{
 	"alter-system-missing-library", "hba-omits-application", "hba-omits-replication", "every-standby-nosync",
 	"every-standby-nofailover", "parameter-invalid", "replay-delayed", "full-page-writes-off", "fsync-off-after-bulk-load",
 	"failover-manual", "maintenance-mode-forgotten", "preferred-site-misspelled", "too-many-synchronous-standbys",
-	"state-directory-unwritable", "wal-directory-unwritable", "data-directory-world-readable", "syntax-error-in-configuration",
+	"state-directory-unwritable", "wal-directory-unwritable", "syntax-error-in-configuration",
 	"private-key-world-readable", "pre-promote-missing", "archive-program-missing-on-standbys", "table-left-unlogged", "locale-missing",
 }
 
