@@ -152,6 +152,10 @@ var consequenceRules = []consequenceRule{{
 	anywhere:   []problem.Code{problemcode.ProgramMissing},
 	mentioning: "pre_promote",
 }, {
+	causes:  []problem.Code{problemcode.WorseThanLeader},
+	applies: func(_ *evaluation, f Finding) bool { return strings.Contains(f.Cause, "uses the locale") },
+	local:   []problem.Code{problemcode.DatabaseUnavailable},
+}, {
 	causes:     []problem.Code{problemcode.NoSyncStandby},
 	anywhere:   []problem.Code{problemcode.FailoverImpossible},
 	mentioning: "not a synchronous standby",
