@@ -23,7 +23,7 @@ import (
 // clients worse. It does so ahead of time, because the leader is gone when an election needs the result.
 
 const (
-	// comparisonInterval applies while WAL is replayed or the standby is degraded, and idleComparisonInterval otherwise.
+	// comparisonInterval applies while WAL is replayed or the member differs from the leader, and idleComparisonInterval otherwise.
 	comparisonInterval     = 15 * time.Second
 	idleComparisonInterval = 5 * time.Minute
 	// minComparisonInterval bounds the load that requests can put on PostgreSQL.
@@ -43,6 +43,7 @@ type comparisonClient interface {
 type leaderComparer struct {
 	pgserver.Env
 	tasks   *tasks
+	report  *report
 	scripts *scripts
 	client  comparisonClient // nil if the peers' client cannot request comparisons
 
@@ -51,17 +52,20 @@ type leaderComparer struct {
 	replayed  wal.LSN
 	leader    compare.Member // the leader's last known profile
 	result    api.Comparison
+	// confirmed holds the differences that the last two comparisons have found, and that do not degrade the member. A difference
+	// that is seen once may be a change that the members apply at slightly different times.
+	confirmed []problem.Problem
 }
 
 // run keeps a standby's comparison up to date until ctx is done.
 func (c *leaderComparer) run(ctx context.Context) {
 	for sched.Sleep(ctx, c.Host, comparisonInterval/3) {
 		interval := idleComparisonInterval
-		isUnsettled := c.result.Error != "" || problemcode.DegradationCause(c.result.Differences) != ""
+		isUnsettled := c.result.Error != "" || len(c.result.Differences) > 0
 		if isUnsettled || c.replayed != c.Server.Replayed {
 			interval = comparisonInterval
 		}
-		isDue := c.Store.Leader.Name != c.Self.Name && c.Host.Now()-c.startedAt >= interval
+		isDue := (c.Store.Leader.Name != c.Self.Name || len(c.confirmed) > 0) && c.Host.Now()-c.startedAt >= interval
 		hasNewLeader := c.Store.Leader.Name != "" && c.Store.Leader.Name != c.leader.Name
 		if c.Server.Responding && (isDue || hasNewLeader) {
 			c.refresh(ctx)
@@ -95,10 +99,17 @@ func (c *leaderComparer) refresh(ctx context.Context) {
 	c.running = true
 	c.startedAt = c.Host.Now()
 	c.replayed = c.Server.Replayed
+	previous := c.result.Differences
 	c.result = c.compareWithLeader(ctx)
+	c.confirmed = slices.DeleteFunc(slices.Clone(c.result.Differences), func(p problem.Problem) bool {
+		return c.result.Error != "" || problemcode.Degrades(p.Code) || !slices.Contains(previous, p)
+	})
+	c.report.update(c.fillReport)
 	c.publishDegradation(ctx, c.result.Differences)
 	c.running = false
 }
+
+func (c *leaderComparer) fillReport(r *api.Report) { r.Differences = c.confirmed }
 
 // compareWithLeader compares the local server's profile with the leader's. If either is unavailable, it falls back on
 // the last known result, so that a failure does not make a degraded member look healthy.

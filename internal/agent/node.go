@@ -194,7 +194,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.probeMonitor = &probeMonitor{host: env.Host, report: n.report}
 	n.sessions = &sessionMonitor{Env: env, store: n.store, postgres: n.postgres, guard: n.guard, tasks: n.tasks,
 		isBootstrapping: n.isBootstrapping}
-	n.comparer = &leaderComparer{Env: serverEnv, tasks: n.tasks, scripts: n.scripts}
+	n.comparer = &leaderComparer{Env: serverEnv, tasks: n.tasks, report: n.report, scripts: n.scripts}
 	n.comparer.client, _ = c.Peers.(comparisonClient)
 	n.monitor = &verdictMonitor{Env: env, store: n.store, peers: n.peers, report: n.report, judge: c.Judge}
 	n.overviewCache = &overviewCache{Env: env, store: n.store, peers: n.peers, eventLog: n.eventLog, monitor: n.monitor}

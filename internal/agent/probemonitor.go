@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
@@ -14,14 +15,21 @@ const (
 	probeRepeatTimeout = 10 * time.Second
 	probeMinBackoff    = time.Second
 	probeMaxBackoff    = 30 * time.Second
+	// acceptedProbeBackoff applies if there are only unlogged tables, which an operator may accept for good.
+	acceptedProbeBackoff = 10 * time.Minute
 )
 
-// criticalProbes lists the probes whose failure can be a critical finding. Other failures are not remembered: an operator
-// may accept a warning for good, and the probes would then be repeated forever.
-var criticalProbes = []feature.ProbeKind{feature.ProbeCommit, feature.ProbeLogin, feature.ProbeWritable, api.ProbeState, api.ProbeRoute}
+// probeFunc runs a member's probes outside the host. If failed is not empty, the run repeats an earlier one. It then omits the
+// commit, and the costly probes that have passed.
+type probeFunc func(ctx context.Context, failed []feature.ProbeResult) []feature.ProbeResult
 
-// probeFunc runs a member's probes outside the host. A repeated run omits the commit and the connections to other members.
-type probeFunc func(ctx context.Context, repeated bool) []feature.ProbeResult
+// hasProbe reports whether one of the results is of one of the kinds.
+func hasProbe(results []feature.ProbeResult, kinds ...feature.ProbeKind) bool {
+	return slices.ContainsFunc(results, func(r feature.ProbeResult) bool { return slices.Contains(kinds, r.Kind) })
+}
+
+// peerProbes lists the probes that connect to another member.
+var peerProbes = []feature.ProbeKind{feature.ProbeReplication, feature.ProbeRewind, api.ProbeDCSPeer}
 
 // probeMonitor publishes the probes that have failed, so that the periodic health evaluation includes them, and repeats
 // the probes until they pass. It does nothing while none has failed. No decision depends on it.
@@ -34,6 +42,7 @@ type probeMonitor struct {
 
 	failed       []feature.ProbeResult
 	server       postmasterRun // the server on which those probes failed
+	members      string        // the result of memberStates at that time
 	backoff      time.Duration
 	dueAt        time.Duration
 	requested    bool               // a request is being served
@@ -50,6 +59,15 @@ func postmasterRunOf(r *api.Report) postmasterRun {
 	return postmasterRun{startedAt: r.Server.PostmasterStart.UnixMicro(), isLeader: r.Cluster.Leader.Name == r.Name}
 }
 
+// memberStates summarizes the members. A probe of another member says nothing once that has restarted or returned.
+func memberStates(r *api.Report) string {
+	states := []string{r.Cluster.Leader.Name}
+	for _, m := range r.Cluster.Members {
+		states = append(states, m.Name, string(m.State))
+	}
+	return strings.Join(states, " ")
+}
+
 // runOnRequest runs all probes. It cancels a repetition, which would use up the time of the request.
 func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []feature.ProbeResult {
 	m.requested = true
@@ -61,7 +79,7 @@ func (m *probeMonitor) runOnRequest(ctx context.Context, probe probeFunc) []feat
 		return untestedProbeResults(feature.ProbeUnknown, "an earlier probe has not returned", "run `pgregent check` again")
 	}
 	m.backoff = probeMinBackoff
-	return m.run(ctx, probe, false)
+	return m.run(ctx, probe, nil)
 }
 
 // retryFailedIfDue runs the probes again in the background if one has failed and the backoff has elapsed.
@@ -75,32 +93,39 @@ func (m *probeMonitor) retryFailedIfDue(ctx context.Context, probe probeFunc) {
 	}
 	ctx, m.cancelRepeat = m.host.WithTimeout(ctx, probeRepeatTimeout)
 	m.backoff = min(2*m.backoff, probeMaxBackoff)
+	failed := m.failed
+	if !slices.ContainsFunc(failed, func(r feature.ProbeResult) bool { return r.Kind != feature.ProbeLogged }) {
+		m.backoff = acceptedProbeBackoff
+	}
 	m.host.Go(func() {
-		m.run(ctx, probe, true)
+		m.run(ctx, probe, failed)
 		m.cancelRepeat()
 		m.cancelRepeat = nil
 	})
 }
 
-func (m *probeMonitor) run(ctx context.Context, probe probeFunc, repeated bool) (results []feature.ProbeResult) {
-	server := postmasterRunOf(m.report.Load())
+func (m *probeMonitor) run(ctx context.Context, probe probeFunc, failed []feature.ProbeResult) (results []feature.ProbeResult) {
+	before := m.report.Load()
 	err := sched.CallErr(m.host, func() error {
-		return sched.RecoverPanic(func() error { results = probe(ctx, repeated); return nil })
+		return sched.RecoverPanic(func() error { results = probe(ctx, failed); return nil })
 	})
 	if err != nil {
 		results = untestedProbeResults(feature.ProbeUnknown, err.Error(), "report this defect of the controller")
 	}
 	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
-		m.recordFailures(results, server)
+		m.recordFailures(results, postmasterRunOf(before), memberStates(before))
 	}
 	return results
 }
 
 // recordFailures replaces the failures with those of a run. It keeps the earlier ones that the run could not test.
-func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server postmasterRun) {
+func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server postmasterRun, members string) {
 	var failed []feature.ProbeResult
 	for _, r := range results {
-		if r.Outcome != feature.ProbeFailed || !slices.Contains(criticalProbes, r.Kind) {
+		// The verdict has its own poll, which notices sooner when a member that did not respond has returned.
+		concernsPeer := r.Kind == api.ProbeAPI || slices.Contains(peerProbes, r.Kind)
+		peerResponds := slices.Contains(results, feature.ProbeResult{Kind: api.ProbeAPI, Target: r.Target, Outcome: feature.ProbePassed})
+		if r.Outcome != feature.ProbeFailed || concernsPeer && !peerResponds {
 			continue
 		}
 		if r.Kind == feature.ProbeCommit {
@@ -109,13 +134,14 @@ func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server post
 		failed = append(failed, r)
 	}
 	for _, old := range m.failed {
-		isObsolete := old.Kind == feature.ProbeCommit && server != m.server
+		isObsolete := old.Kind == feature.ProbeCommit && server != m.server || slices.Contains(peerProbes, old.Kind)
 		if !isObsolete && !supersedesProbeFailure(old, results) {
 			failed = append(failed, old)
 		}
 	}
 	m.failed = failed
 	m.server = server
+	m.members = members
 	m.dueAt = m.host.Now() + m.backoff
 	m.report.update(m.fillReport)
 }
@@ -139,10 +165,13 @@ func supersedesProbeFailure(old feature.ProbeResult, results []feature.ProbeResu
 }
 
 // fillReport adds the failed probes to r. After PostgreSQL has restarted or changed its role, they are omitted until
-// they have failed again.
+// they have failed again. So are those of other members after any member has changed its state.
 func (m *probeMonitor) fillReport(r *api.Report) {
 	r.FailedProbes = nil
-	if postmasterRunOf(r) == m.server {
-		r.FailedProbes = m.failed
+	for _, failure := range m.failed {
+		isOutdated := slices.Contains(peerProbes, failure.Kind) && memberStates(r) != m.members
+		if postmasterRunOf(r) == m.server && !isOutdated {
+			r.FailedProbes = append(r.FailedProbes, failure)
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -19,7 +20,7 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		m := n.probeMonitor
 		runs := 0
 		returning := func(results ...feature.ProbeResult) probeFunc {
-			return func(context.Context, bool) []feature.ProbeResult { runs++; return results }
+			return func(context.Context, []feature.ProbeResult) []feature.ProbeResult { runs++; return results }
 		}
 		request := func(probe probeFunc) { n.host.Do(func() { m.runOnRequest(t.Context(), probe) }) }
 		repeat := func(probe probeFunc) {
@@ -37,7 +38,7 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		repeat(returning(untestedProbeResults(feature.ProbeUnknown, "", "")...))
 		require.Len(t, n.Report().FailedProbes, 1, "an inconclusive run clears nothing")
 
-		repeat(func(ctx context.Context, _ bool) []feature.ProbeResult { <-ctx.Done(); return nil })
+		repeat(func(ctx context.Context, _ []feature.ProbeResult) []feature.ProbeResult { <-ctx.Done(); return nil })
 		began := time.Now()
 		request(returning(commit, login))
 		require.Zero(t, time.Since(began), "a request does not wait for a repetition")
@@ -52,5 +53,17 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		restarted := &api.Report{Server: postgres.Status{PostmasterStart: time.Now()}}
 		m.fillReport(restarted)
 		require.Empty(t, restarted.FailedProbes)
+
+		refused := feature.ProbeResult{Kind: feature.ProbeReplication, Target: "pg2", Outcome: feature.ProbeFailed}
+		silent := feature.ProbeResult{Kind: api.ProbeAPI, Target: "pg2", Outcome: feature.ProbeFailed}
+		request(returning(refused, silent))
+		require.NotContains(t, n.Report().FailedProbes, refused, "the failure would outlast the member's return")
+		require.NotContains(t, n.Report().FailedProbes, silent)
+		request(returning(refused, probeResultFromError(api.ProbeAPI, "pg2", nil, "")))
+		require.Contains(t, n.Report().FailedProbes, refused, "a warning is remembered too")
+		changed := *n.Report()
+		changed.Cluster.Members = []cluster.Member{{Name: "pg2"}}
+		m.fillReport(&changed)
+		require.NotContains(t, changed.FailedProbes, refused)
 	})
 }

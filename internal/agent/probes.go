@@ -40,24 +40,33 @@ func (n *Node) Probe(ctx context.Context) api.Probes {
 	return probes
 }
 
+// nextStartProbes lists the probes that ProbeOptions.NextStart selects.
+var nextStartProbes = []feature.ProbeKind{feature.ProbeProcesses, feature.ProbePermissions, feature.ProbeSocket, feature.ProbeLockFile,
+	feature.ProbeWAL, feature.ProbeStart}
+
 // runProbes is the node's probeFunc.
-func (p *prober) runProbes(ctx context.Context, repeated bool) []feature.ProbeResult {
+func (p *prober) runProbes(ctx context.Context, failed []feature.ProbeResult) []feature.ProbeResult {
 	r := p.report.Load()
+	repeated := len(failed) > 0
+	isNeeded := func(kinds ...feature.ProbeKind) bool { return !repeated || hasProbe(failed, kinds...) }
 	var others []cluster.Member
-	if !repeated {
+	if isNeeded(peerProbes...) {
 		others = otherMembers(r)
 	}
 	isLeader := r.Cluster.Leader.Name == r.Name
 	isPrimary := isLeader && r.Server.RunsAsPrimary()
 	options := feature.ProbeOptions{Commit: isPrimary && !r.Cluster.Config.StandbyCluster, Login: isLeader || !r.Tags.NoFailover(),
-		Peers: replicationSources(r, others), Rewind: true, NextStart: !repeated, Repeated: repeated}
+		Peers: replicationSources(r, others), Rewind: true, Repeated: repeated,
+		NextStart: isNeeded(nextStartProbes...)}
 	var state feature.ProbeResult
 	var guard, links, dcsLinks, routes []feature.ProbeResult
 	var wg sync.WaitGroup
 	wg.Go(func() { state = p.probeStateDir(ctx) })
 	wg.Go(func() { links = p.probeAPIs(ctx, others) })
-	if !repeated {
+	if isNeeded(api.ProbeGuard) {
 		wg.Go(func() { guard = p.probeGuard(ctx) })
+	}
+	if isNeeded(api.ProbeDCSPeer) {
 		wg.Go(func() { dcsLinks = p.probeDCSPeers(ctx) })
 	}
 	wg.Go(func() { routes = p.probeCallbackRoutes(ctx) })

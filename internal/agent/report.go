@@ -125,6 +125,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.lease.FillDCSWriteStatus(r)
 	n.monitor.fillReport(r)
 	n.probeMonitor.fillReport(r)
+	n.comparer.fillReport(r)
 	n.sessions.fillReport(r)
 	r.LeaderUnreachable, r.LeaderLastSeen = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastLeaderContact(n.store.Leader.Name)
 	silence, silenceEndedAt := n.revocation.LongestSilence()

@@ -81,7 +81,8 @@ func (m *verdictMonitor) scaleByClusterSize(d time.Duration) time.Duration {
 // which change all the time. A change that it misses is noticed after verdictInterval.
 func (m *verdictMonitor) dcsFingerprint() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(m.report.Load().Problems), len(m.report.Load().FailedProbes))
+	r := m.report.Load()
+	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(r.Problems), len(r.FailedProbes), len(r.Differences))
 	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters} {
 		item, _ := m.store.Snapshot.Item(key)
 		b.Write(item.Value)

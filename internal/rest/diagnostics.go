@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Diagnostics is the body of GET /diagnostics: the facts that `pgregent check` needs in addition to a member's status.
@@ -43,6 +44,8 @@ type Diagnostics struct {
 	Proxies []health.Proxy `json:"proxies,omitempty"`
 	// FailedProbes is Report.FailedProbes.
 	FailedProbes []feature.ProbeResult `json:"failed_probes,omitempty"`
+	// Differences holds the differences from the leader that the member knows of, and that do not keep it from being promoted.
+	Differences []problem.Problem `json:"differences,omitempty"`
 	// Indicators is as new as Inspection. Without that, it is the member's last regular sample, or nil.
 	Indicators *feature.Indicators `json:"indicators,omitempty"`
 	// LastCrash is Report.LastCrash.
@@ -122,6 +125,7 @@ func NewDiagnostics(r *Report) Diagnostics {
 	d := Diagnostics{Member: r.Name, Disks: server.Disks, FailedProbes: r.FailedProbes, CertificateExpiry: map[string]time.Time{}}
 	maps.Copy(d.CertificateExpiry, r.CertificateExpiry)
 	maps.Copy(d.CertificateExpiry, server.CertificateExpiry)
+	d.Differences = r.Differences
 	d.Proxies = r.Proxies.List()
 	d.MaxRetainedWAL = server.MaxRetainedWAL
 	d.Indicators = feature.StatusOf(server).Indicators

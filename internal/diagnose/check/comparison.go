@@ -82,10 +82,10 @@ func (m Member) comparisonFailedUnexpectedly(leader Member) bool {
 }
 
 // withComparisonProblems adds the result of the requested comparison to the problems in the member's status. Those can
-// include the result of an earlier one, which it replaces.
+// include the result of an earlier one, which it replaces. If none was requested, it adds what the member remembers.
 func (m Member) withComparisonProblems(problems []problem.Problem) []problem.Problem {
 	if m.Comparison == nil || m.Comparison.Member == "" {
-		return problems
+		return slices.Concat(problems, m.Diagnostics.Differences)
 	}
 	problems = slices.DeleteFunc(problems, func(p problem.Problem) bool {
 		return p.Code == problemcode.WorseThanLeader || p.Code == problemcode.PromotionBlocked && compare.IsCommandRequiredForPromotion(p.Subject)

@@ -155,7 +155,7 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		severity = Warning
 	case feature.ProbeLogged:
 		if g.Outcome == feature.ProbeFailed {
-			g.Remedy += "; if the loss is acceptable, use `pgregent check --ignore " + string(code) + "`"
+			g.Remedy += e.orAcknowledge(code)
 		}
 	case feature.ProbeReplication:
 		e.dropDuplicatePasswordFindings(g)

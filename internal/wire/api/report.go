@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Report is a snapshot of a node's latest observations and decision. It holds everything that the read-only endpoints
@@ -111,8 +112,10 @@ type Report struct {
 	ReplayStall time.Duration
 	// LastCrash is the last crash of PostgreSQL during this run of the agent, or zero.
 	LastCrash Crash
-	// FailedProbes holds the probes that have failed and have not passed since, except those that only warn.
+	// FailedProbes holds the probes that have failed and have not passed since.
 	FailedProbes []feature.ProbeResult
+	// Differences holds what the last two comparisons with the leader have both found, unless it is among the member's problems.
+	Differences []problem.Problem
 	// Store holds the DCS client's statistics, or nil if they are unavailable.
 	Store *dcsclient.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.
