@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: PostgreSQL on {{ $labels.name }} has crashed in the last hour"
           description: >-
-            "pgregent check {{ $labels.scope }}" shows the cause. Signal 9 usually comes from the OOM killer.
+            "pgregent check --verbose {{ $labels.scope }}" shows the cause. Signal 9 usually comes from the OOM killer.
 
       - alert: PgregentSubscriptionAsynchronous
         # The finding exists only in the synchronous modes, and unless it is acknowledged.

@@ -74,8 +74,16 @@ type LeaderSilence struct {
 	ToleranceSeconds float64 `json:"tolerance_seconds"`
 }
 
-// Text formats the result for people. The first line is the verdict, which monitoring systems show as the status.
-func (r CheckResult) Text() string {
+// Text formats the whole result for people. The first line is the verdict, which monitoring systems show as the status.
+func (r CheckResult) Text() string { return r.format(true) }
+
+// BriefText is like [CheckResult.Text], but omits the facts that need no action, and only names consequences and notes.
+func (r CheckResult) BriefText() string { return r.format(false) }
+
+// lineFunc appends a formatted line to a text.
+type lineFunc func(format string, args ...any)
+
+func (r CheckResult) format(verbose bool) string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
 		// In the output of a Nagios plugin, a vertical bar starts the performance data.
@@ -86,6 +94,28 @@ func (r CheckResult) Text() string {
 		line("Writes:   %s", r.Writes)
 	}
 	line("Failover: %s", r.describeFailover())
+	if verbose {
+		r.formatFacts(line)
+	}
+	if len(r.Verifications) > 0 {
+		line("Data:     %s", r.describeVerifications())
+	}
+	var notes []string
+	for _, d := range Diagnose(r.Findings) {
+		if d.Severity == SeverityOK && !verbose {
+			notes = append(notes, d.Title())
+		} else {
+			d.format(line, verbose)
+		}
+	}
+	if len(notes) > 0 {
+		line("")
+		line("Notes: %s; --verbose shows them", strings.Join(notes, ", "))
+	}
+	return b.String()
+}
+
+func (r CheckResult) formatFacts(line lineFunc) {
 	if s := r.LeaderSilence; s != nil {
 		line("Silence:  the leader's longest was %.2f s, seen by %s at %s; leader_silence_tolerance is %g s",
 			s.Seconds, s.SeenBy, s.At.UTC().Format("2006-01-02 15:04:05 MST"), s.ToleranceSeconds)
@@ -112,27 +142,33 @@ func (r CheckResult) Text() string {
 		line("          last WAL archived: %s", b.LastArchived)
 		line("          last restore test: %s", b.LastTest)
 	}
-	if len(r.Verifications) > 0 {
-		line("Data:     %s", r.describeVerifications())
+}
+
+func (d Diagnosis) format(line lineFunc, verbose bool) {
+	label := strings.ToUpper(string(d.Severity))
+	if d.Severity == SeverityOK {
+		label = "NOTE"
 	}
-	for _, d := range Diagnose(r.Findings) {
-		label := strings.ToUpper(string(d.Severity))
-		if d.Severity == SeverityOK {
-			label = "NOTE"
+	line("")
+	line("%s %s", label, d.Title())
+	for i, f := range d.Causes {
+		if len(d.Causes) > 1 && f.Member != "" {
+			f.Cause = f.Member + ": " + f.Cause
 		}
-		for _, f := range d.Causes {
-			line("")
-			line("%s %s", label, findingTitle(f))
-			line("  Cause:  %s", f.Cause)
+		line("  Cause:  %s", f.Cause)
+		if i+1 == len(d.Causes) || d.Causes[i+1].Remedy != f.Remedy {
 			line("  Remedy: %s", f.Remedy)
 		}
-		for _, f := range d.Consequences {
-			line("  Consequence: %s %s", strings.ToUpper(string(f.Severity)), findingTitle(f))
-			line("    %s", f.Cause)
-			line("    If it remains: %s", f.Remedy)
-		}
 	}
-	return b.String()
+	if !verbose && len(d.Consequences) > 0 {
+		line("  Consequences: %s", d.ConsequenceTitles())
+		return
+	}
+	for _, f := range d.Consequences {
+		line("  Consequence: %s %s", strings.ToUpper(string(f.Severity)), findingTitle(f))
+		line("    %s", f.Cause)
+		line("    If it remains: %s", f.Remedy)
+	}
 }
 
 // maxSummaryFindings is the number of causes that the first line names.

@@ -54,6 +54,19 @@ func (d Diagnosis) Title() string {
 	return findingTitle(Finding{Code: d.Code, Member: strings.Join(members, ", ")})
 }
 
+// ConsequenceTitles names the consequences, as in "failover_impossible, not_streaming (pg2, pg3)".
+func (d Diagnosis) ConsequenceTitles() string {
+	consequences := slices.Clone(d.Consequences)
+	for i := range consequences {
+		consequences[i].CausedBy = ""
+	}
+	var titles []string
+	for _, group := range Diagnose(consequences) {
+		titles = append(titles, group.Title())
+	}
+	return strings.Join(titles, ", ")
+}
+
 func findingTitle(f Finding) string {
 	if f.Member == "" {
 		return string(f.Code)

@@ -36,7 +36,10 @@ type prober struct {
 // decision depends on its results. Calls must not overlap.
 func (n *Node) Probe(ctx context.Context) api.Probes {
 	probes := api.Probes{Member: n.cfg.Name}
-	n.host.Do(func() { probes.Results = n.probeMonitor.runOnRequest(ctx, n.prober.runProbes) })
+	n.host.Do(func() {
+		probes.Results = n.probeMonitor.runOnRequest(ctx, n.prober.runProbes)
+		n.monitor.dueAt = 0 // The alerts should soon agree with the check that the operator is reading.
+	})
 	return probes
 }
 

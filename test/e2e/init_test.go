@@ -236,7 +236,7 @@ func TestPrivilegedInitBehindFirewall(t *testing.T) {
 	awaitCheck := func(pattern string) {
 		var out string
 		initrig.Await(func() bool {
-			out, _ = pg1.Command("check", "--ignore=disk_low")
+			out, _ = pg1.Command("check", "--verbose", "--ignore=disk_low")
 			return regexp.MustCompile(pattern).MatchString(out)
 		})
 		require.Regexp(t, pattern, out)

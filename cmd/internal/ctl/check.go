@@ -24,6 +24,7 @@ func (s ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(s)
 type checkCommand struct {
 	app     *app
 	format  string
+	verbose bool
 	timeout time.Duration
 	limits  health.Thresholds
 	ignore  []string
@@ -57,6 +58,7 @@ func (a *app) checkCommand() *cobra.Command {
 	k.deep.addFlags(c)
 	f := c.Flags()
 	f.StringVarP(&k.format, "format", "f", "pretty", "output `format`: pretty or json")
+	f.BoolVar(&k.verbose, "verbose", false, "also show the members, the backups, and the text of consequences and notes")
 	f.DurationVar(&k.timeout, "timeout", admin.DefaultCheckTimeout, "maximum `time` to wait for the DCS and the members")
 	f.StringSliceVar(&k.ignore, "ignore", nil, "`codes` of findings to leave out, separated by commas")
 	f.Uint32Var(&k.maxLagMB, "max-lag", uint32(k.limits.MaxLag>>20), "warn if a replica lags by more `MB` of WAL")
@@ -114,7 +116,11 @@ func (k *checkCommand) print(result health.CheckResult) error {
 	if k.format == "json" {
 		err = WriteJSON(k.app.Out, result)
 	} else {
-		verdict, rest, _ := strings.Cut(result.Text(), " ")
+		text := result.BriefText()
+		if k.verbose {
+			text = result.Text()
+		}
+		verdict, rest, _ := strings.Cut(text, " ")
 		_, err = fmt.Fprint(k.app.Out, k.app.colorize(severityColor(result.Verdict), verdict), " ", rest)
 	}
 	switch {

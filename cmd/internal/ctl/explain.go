@@ -2,12 +2,14 @@ package ctl
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
@@ -16,6 +18,7 @@ import (
 
 // explainOptions are the options of the explain command.
 type explainOptions struct {
+	verbose       bool
 	showAll       bool
 	outageNumber  int
 	showDecisions bool // also print the decisions made around the outage
@@ -24,7 +27,7 @@ type explainOptions struct {
 // explainCommand returns the command that reports which member is the leader, why, and what outages occurred.
 func (a *app) explainCommand() *cobra.Command {
 	var o explainOptions
-	c := a.newCommandWithMemberArgs("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
+	c := a.newCommandWithMemberArgs("explain", "Explain what is wrong, why the leader was chosen, and past outages", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.showDecisions = c.Flags().Changed("outage")
 		name, members := a.splitClusterArg(args)
@@ -37,16 +40,18 @@ func (a *app) explainCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printExplanation(overview, members, o)
+		return s.printExplanation(c.Context(), overview, members, o)
 	}
 	c.Hidden = a.patronictlMode
 	f := c.Flags()
+	f.BoolVar(&o.verbose, "verbose", false, "also show consequences, the cluster's guarantees, and the forecast for each member")
 	f.BoolVar(&o.showAll, "all", false, "show all outages and events in full")
 	f.IntVar(&o.outageNumber, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
 	return a.withJSONFormatFlag(c)
 }
 
-func (a *app) printExplanation(o overview.Overview, names []string, how explainOptions) error {
+func (s *session) printExplanation(ctx context.Context, o overview.Overview, names []string, how explainOptions) error {
+	a := s.app
 	for _, name := range names {
 		if !slices.ContainsFunc(o.Members, func(m overview.MemberOverview) bool { return m.Name == name }) {
 			var all []string
@@ -56,9 +61,9 @@ func (a *app) printExplanation(o overview.Overview, names []string, how explainO
 			return fmt.Errorf("%s is not a member of the cluster; the members are %s", name, strings.Join(all, ", "))
 		}
 	}
-	severity := o.Severity()
+	whole := o
 	if len(names) > 0 {
-		o.Members = slices.DeleteFunc(o.Members, func(m overview.MemberOverview) bool {
+		o.Members = slices.DeleteFunc(slices.Clone(o.Members), func(m overview.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
 		})
 		o.Outages = slices.DeleteFunc(o.Outages, func(out incident.Outage) bool {
@@ -72,19 +77,26 @@ func (a *app) printExplanation(o overview.Overview, names []string, how explainO
 		return fmt.Errorf("outage %d does not exist; the number of recorded outages is %d", how.outageNumber, len(o.Outages))
 	}
 	a.jsonResult = o
-	a.printVerdict(severityColor(severity), strings.ToUpper(string(severity)), o.Summary)
-	a.printDistinctProblems(o.Members)
-	if len(names) == 0 {
-		a.wrapNotes = true
-		a.printHealthFindings(o)
+	a.wrapNotes = true
+	if o.Verdict != nil {
+		s.adaptFindings(o.Verdict.Findings)
 	}
+	a.printOverviewVerdict(whole, how.verbose)
+	s.printOtherProblems(ctx, whole)
 	a.printHeading("Cluster " + o.Scope)
+	if how.verbose || o.Severity() == health.SeverityOK { // Otherwise it would repeat a problem.
+		a.printLabeledLine("State", o.Summary)
+	}
 	a.printLeader(o)
-	if len(names) == 0 {
+	if how.verbose && len(names) == 0 {
 		a.printClusterSummary(o)
+	} else {
+		a.printLabeledLine("Scheduled", o.Scheduled)
 	}
 	for _, m := range o.Members {
-		a.printMember(m)
+		if how.verbose || len(names) > 0 || m.Task != "" {
+			a.printMember(m)
+		}
 	}
 	a.printOutages(o, how)
 	a.printNonOutageIncidents(o, how.showAll)
@@ -137,16 +149,6 @@ func (a *app) printMember(m overview.MemberOverview) {
 	}
 	a.printLabeledLine("Candidate", m.Next)
 	a.printLabeledLine("If it fails", m.IfLost)
-}
-
-// printDistinctProblems prints each problem once, with the members that report it.
-func (a *app) printDistinctProblems(members []overview.MemberOverview) {
-	all, reporters := groupProblems(members)
-	for _, p := range all {
-		a.printLine("\n%s", a.colorize(red, "Problem on "+strings.Join(reporters[p], ", ")))
-		a.printLabeledLine("Cause", causeAndCode(p))
-		a.printLabeledLine("Remedy", p.Remedy)
-	}
 }
 
 // maxPrintedEvents is the number of events printed without --all.

@@ -18,9 +18,10 @@ func TestExplain(t *testing.T) {
 	require.Regexp(t, `^WARNING: (?s:.*)not_streaming`, program(t, responses)("explain"), "check would not say OK")
 	responses["pg2 /patroni"] = strings.Replace(responses["pg2 /patroni"], "{", `{"replication_state":"streaming",`, 1)
 	runCommand := program(t, responses)
-	all := runCommand("explain")
+	require.NotContains(t, runCommand("explain"), "If it fails")
+	all := runCommand("explain", "--verbose")
 	for _, part := range []string{
-		"\nCluster demo\n  Leader:         pg1\n",
+		"\n  Leader:         pg1\n",
 		"  Leader failure: pg2 would be promoted; the failover waits for the lease to expire",
 		"\npg1 (leader, running)\n  If it fails:    pg2 is promoted, and",
 		"\npg2 (replica, streaming)\n  Lag:            1000 bytes\n  Candidate:      would be promoted",
@@ -28,7 +29,7 @@ func TestExplain(t *testing.T) {
 	} {
 		require.Contains(t, all, part)
 	}
-	require.Regexp(t, "^OK: pg1 ", all)
+	require.Regexp(t, "^OK: applications can write to pg1", all)
 	one := runCommand("explain", "pg2")
 	require.Contains(t, one, "  If it fails:    pg1 remains the leader")
 	require.NotContains(t, one, "pg1 (leader")
@@ -46,8 +47,8 @@ func TestExplain(t *testing.T) {
 
 // If no member responds, explain uses the DCS alone.
 func TestExplainWithoutMembers(t *testing.T) {
-	all := program(t, nil)("explain")
-	require.Regexp(t, "^CRITICAL: pg1 ", all)
+	all := program(t, nil)("explain", "--verbose")
+	require.Regexp(t, "^CRITICAL: it is unknown whether applications can write", all)
 	require.Contains(t, all, "\n  Candidate:      cannot be promoted: ")
 	require.Contains(t, all, "\n  If it fails:    the cluster is left without a leader: no other member is reachable")
 }

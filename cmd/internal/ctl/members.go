@@ -14,11 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
-	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func fileExists(path string) bool {
@@ -72,7 +70,7 @@ func (a *app) listCommand() *cobra.Command {
 	c.Flags().BoolVarP(&extended, "extended", "e", false, "also show empty columns for pending restarts, scheduled restarts and tags")
 	c.Flags().BoolVarP(&stamp, "timestamp", "t", false, "print the current time first")
 	if !a.patronictlMode {
-		c.Flags().BoolVar(&verbose, "verbose", false, "also show fencing, durability and the failover forecast (pretty format only)")
+		c.Flags().BoolVar(&verbose, "verbose", false, "also show consequences, fencing, durability and the failover forecast (pretty format only)")
 	}
 	w.addFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -91,25 +89,7 @@ func (a *app) listCommand() *cobra.Command {
 					return nil
 				}
 				s.printProgress(c.Context())
-				o, err := inspect.Overview(c.Context(), s.adminConfig, s.status, inspect.OverviewOptions{})
-				if o.Verdict != nil {
-					s.adaptFindings(o.Verdict.Findings)
-				}
-				s.printMemberProblems(c.Context(), o)
-				if err != nil && s.status.Cached != nil && !verbose { // only the table is available
-					return nil
-				}
-				if err != nil {
-					return err
-				}
-				s.printMemberWarnings(o)
-				a.printHealthFindings(o, problemcode.NewBinaries)
-				if verbose {
-					a.printFencingAndGuarantees(o)
-				} else if o.Survival != "" && !isSurvivalMisleading(o) {
-					a.printTableFootnote(" ", o.Survival)
-				}
-				return nil
+				return s.printListNotes(c.Context(), verbose)
 			})
 		})
 	}

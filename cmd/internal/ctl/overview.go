@@ -1,16 +1,58 @@
 package ctl
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
-// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, members
-// that have left the DCS, and the reason why there is no primary.
+// printListNotes prints what follows the member table of list. It ends with the causes of any trouble, and what to do.
+func (s *session) printListNotes(ctx context.Context, verbose bool) error {
+	a := s.app
+	o, err := inspect.Overview(ctx, s.adminConfig, s.status, inspect.OverviewOptions{})
+	if err != nil {
+		s.printOtherProblems(ctx, o)
+		if !verbose { // The table is still useful.
+			return nil
+		}
+		return err
+	}
+	if o.Verdict != nil {
+		s.adaptFindings(o.Verdict.Findings)
+	}
+	s.printMemberWarnings(o)
+	severity := o.Severity()
+	if isStarting := o.Leader == "" || s.leaderIsStarting(); isStarting && (verbose || severity == health.SeverityOK) {
+		a.printTableFootnote(" ", o.Summary)
+	}
+	if o.Survival != "" && !verbose && !isSurvivalMisleading(o) {
+		a.printTableFootnote(" ", o.Survival)
+	}
+	if severity != health.SeverityOK {
+		a.printOverviewVerdict(o, verbose)
+	}
+	s.printOtherProblems(ctx, o)
+	if verbose {
+		a.printFencingAndGuarantees(o)
+	}
+	return nil
+}
+
+// isSurvivalMisleading reports whether the sentence that the cluster survives a failure would stand next to a critical finding,
+// where it would read as an all-clear.
+func isSurvivalMisleading(o overview.Overview) bool {
+	v := o.Verdict
+	return v != nil && v.Severity == health.SeverityCritical && v.FailoverPossible != nil && *v.FailoverPossible
+}
+
+// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, and members
+// that have left the DCS.
 func (s *session) printMemberWarnings(o overview.Overview) {
 	a := s.app
 	if s.status.Moved {
@@ -26,12 +68,9 @@ func (s *session) printMemberWarnings(o overview.Overview) {
 		}
 		consequence := "showing its last state from the DCS"
 		if _, listed := s.status.Member(m.Name); !listed {
-			consequence = "it has no key in the DCS; start it, or run `pgregent member remove " + m.Name + "` if it is gone for good"
+			consequence = "it has no key in the DCS"
 		}
 		a.printTableFootnote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
-	}
-	if o.Leader == "" || s.leaderIsStarting() {
-		a.printTableFootnote(" ", o.Summary)
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// printMemberProblems prints the problems that the members report themselves. It falls back on the member keys only
-// for members that did not respond: the keys are out of date while a member cannot write to the DCS.
-func (s *session) printMemberProblems(ctx context.Context, o overview.Overview) {
+// printOtherProblems prints the problems that the members report themselves, and that are not behind the verdict. It falls back on
+// the member keys only for members that did not respond: the keys are out of date while a member cannot write to the DCS.
+func (s *session) printOtherProblems(ctx context.Context, o overview.Overview) {
 	members := slices.Clone(o.Members)
 	includes := func(name string) bool {
 		return slices.ContainsFunc(members, func(m overview.MemberOverview) bool { return m.Name == name })
@@ -24,27 +24,25 @@ func (s *session) printMemberProblems(ctx context.Context, o overview.Overview) 
 			members = append(members, overview.MemberOverview{Name: m.Name, ProblemDetails: m.Problems})
 		}
 	}
-	all, reporters := groupProblems(members)
-	for _, p := range all {
-		s.printProblems(strings.Join(reporters[p], ", "), []problem.Problem{p})
-	}
-	if !includes(s.config.Name) {
-		s.printLocalMemberProblems(ctx)
-	}
-}
-
-// groupProblems returns the distinct problems of the members, and which members report each.
-func groupProblems(members []overview.MemberOverview) (all []problem.Problem, reporters map[problem.Problem][]string) {
-	reporters = map[problem.Problem][]string{}
+	var all []problem.Problem
+	reporters := map[problem.Problem][]string{}
 	for _, m := range members {
 		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {
+			if isInVerdict(o, m.Name, p) {
+				continue
+			}
 			if reporters[p] == nil {
 				all = append(all, p)
 			}
 			reporters[p] = append(reporters[p], m.Name)
 		}
 	}
-	return all, reporters
+	for _, p := range all {
+		s.printProblems(strings.Join(reporters[p], ", "), []problem.Problem{p})
+	}
+	if !includes(s.config.Name) {
+		s.printLocalMemberProblems(ctx)
+	}
 }
 
 // printLocalMemberProblems prints the problems of the member that the configuration file describes. It is for a member
@@ -62,15 +60,12 @@ func (s *session) printLocalMemberProblems(ctx context.Context) {
 
 // printProblems prints a member's problems below the member table.
 func (s *session) printProblems(member string, problems []problem.Problem) {
-	a := s.app
 	for _, p := range problems {
 		if p.Code == problemcode.NotStreaming && s.status.InCutover {
 			continue // The primary is stopped on purpose.
 		}
-		a.printTableFootnote(" "+a.colorize(red, "Problem on "+member+":")+" ", s.adaptAdvice(causeAndCode(p)))
-		if p.Remedy != "" {
-			a.printTableFootnote("   Remedy: ", s.adaptAdvice(p.Remedy))
-		}
+		p.Cause, p.Remedy = s.adaptAdvice(p.Cause), s.adaptAdvice(p.Remedy)
+		s.app.printProblem(member, p)
 	}
 }
 

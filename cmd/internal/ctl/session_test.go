@@ -116,19 +116,19 @@ func TestListPrintsCaveats(t *testing.T) {
 		`"tags":{"nofailover":true},"pgregent":{`, 1)
 	none["pg2 /patroni"] = none["pg1 /patroni"]
 	output = program(t, none)("list")
-	require.Regexp(t, `\n The cluster has no leader and accepts no writes. Cause: .*nofailover`, output)
+	require.Regexp(t, `\nCRITICAL: applications cannot write.*\n Problem: the cluster has no leader .*nofailover`, output)
 }
 
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	responses := statuses()
-	const line = " pg3: down; it has no key in the DCS; start it, or run `pgregent member remove pg3` if it is gone for good\n"
+	const line = "   Remedy: start its machine and its agent; if it is gone for good, run `pgregent member remove pg3`\n"
 	require.NotContains(t, program(t, responses)("list"), "pg3")
 	responses["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
 	require.Contains(t, program(t, responses)("list"), line)
 
 	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; it has no key in the DCS; ")
+	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; it has no key in the DCS\n")
 }
 
 func TestClientConfigurationWarnsOfOmittedMember(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +27,7 @@ func (a *app) statusCommand() *cobra.Command {
 			"address of the status page. The verdict is that of pgregent check, which suits scripts and monitoring.",
 		Args: cobra.MaximumNArgs(1),
 	}
-	c.Flags().BoolVar(&verbose, "verbose", false, "also show every finding with its remedy, as pgregent check does")
+	c.Flags().BoolVar(&verbose, "verbose", false, "also show every finding in full, as pgregent check --verbose does")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		s, options, err := a.newCheckSession(args, admin.DefaultCheckTimeout)
 		if err != nil {
@@ -41,7 +40,7 @@ func (a *app) statusCommand() *cobra.Command {
 		}
 		s.adaptFindings(result.Findings)
 		a.jsonResult = result
-		a.printDiagnosis(result)
+		a.printFirstDiagnosis(result)
 		s.printMemberStates(c.Context(), result)
 		a.printLabeledLine("Backups", describeBackupState(result.Backups))
 		a.printLabeledLine("Status page", s.describeStatusPage(result.StatusPage))
@@ -53,39 +52,23 @@ func (a *app) statusCommand() *cobra.Command {
 	return a.withJSONFormatFlag(c)
 }
 
-// printDiagnosis prints the verdict, the most severe cause with its remedy, and the titles of any other causes.
-func (a *app) printDiagnosis(result health.CheckResult) {
-	a.printVerdict(severityColor(result.Verdict), strings.ToUpper(string(result.Verdict)), withoutControlChars(result.Writes))
-	alarms := slices.DeleteFunc(health.Diagnose(result.Findings), func(d health.Diagnosis) bool { return d.Severity == health.SeverityOK })
-	if len(alarms) == 0 {
-		return
-	}
-	first := alarms[0]
-	cause := first.Causes[0]
-	problem := cause.Cause
-	if cause.Member != "" && !strings.HasPrefix(problem, cause.Member+" ") {
-		problem = "on " + cause.Member + ", " + problem
-	}
-	var consequences, others []string
-	for _, f := range first.Consequences {
-		if text := strings.ReplaceAll(string(f.Code), "_", " "); !slices.Contains(consequences, text) {
-			consequences = append(consequences, text)
+// printFirstDiagnosis prints the verdict, the most severe cause with its remedy, and the titles of any other causes.
+func (a *app) printFirstDiagnosis(result health.CheckResult) {
+	a.wrapNotes = true
+	a.printSeverity(result.Verdict, result.Writes)
+	var others []string
+	for i, d := range health.Diagnose(result.Findings) {
+		switch {
+		case d.Severity == health.SeverityOK:
+		case i == 0:
+			a.printDiagnosis(d, false)
+		default:
+			others = append(others, d.Title())
 		}
 	}
-	for _, d := range alarms[1:] {
-		others = append(others, d.Title())
-	}
-	a.printLabeledLine("Problem", withoutControlChars(problem+" ["+first.Title()+"]"))
-	a.printLabeledLine("Consequences", withoutControlChars(strings.Join(consequences, ", ")))
-	a.printLabeledLine("Do this", withoutControlChars(cause.Remedy))
 	if len(others) > 0 {
-		a.printLabeledLine("Other problems", withoutControlChars(strings.Join(others, ", "))+"; --verbose shows them")
+		a.printTableFootnote(" Other problems: ", withoutControlChars(strings.Join(others, ", "))+"; --verbose shows them")
 	}
-}
-
-// withoutControlChars removes the characters with which a text from the DCS or from a member could control the terminal.
-func withoutControlChars(text string) string {
-	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
 }
 
 // printMemberStates prints a row for each member in the DCS, and for each machine that the check has found down.

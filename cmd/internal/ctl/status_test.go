@@ -11,8 +11,8 @@ func TestStatusShowsMemberThatIsDown(t *testing.T) {
 	responses["pg2 down"] = "yes"
 	out := program(t, responses)("status")
 	t.Log(out)
-	require.Regexp(t, `^CRITICAL: applications can write to pg1\.\n  Problem: +pg2 is down or unreachable`, out)
-	require.Regexp(t, `\n  Consequences: +failover impossible\n  Do this: +start its machine`, out)
+	require.Regexp(t, `^CRITICAL: applications can write to pg1, but no member could take over.*\n Problem on pg2: pg2 is down or unreachable`, out)
+	require.Regexp(t, `\n   Remedy: start its machine.*\n   Consequences: failover_impossible\n`, out)
 	require.Regexp(t, `\| pg2 +\| +\| down `, out)
 	require.Regexp(t, `\n  Status page: +http://.*/ui\n`, out)
 }

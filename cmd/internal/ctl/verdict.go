@@ -4,53 +4,77 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
-	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
 
-// printHealthFindings prints the first line of `pgregent check` for a verdict other than OK, and the causes that the
-// lines about single members do not give. The caller has already printed the causes of the codes in described.
-func (a *app) printHealthFindings(o overview.Overview, described ...problem.Code) {
-	v := o.Verdict
-	if v == nil || v.Severity == health.SeverityOK {
-		return
+// printOverviewVerdict prints the verdict, whether applications can write, and each cause with its remedy.
+func (a *app) printOverviewVerdict(o overview.Overview, verbose bool) {
+	sentence := o.Summary
+	var findings []health.Finding
+	if v := o.Verdict; v != nil {
+		sentence = cmp.Or(v.Writes, sentence)
+		findings = v.Findings
 	}
-	result := health.CheckResult{Cluster: o.Scope, Findings: v.Findings}
-	a.printTableFootnote(" "+a.colorize(severityColor(v.Severity), strings.ToUpper(string(v.Severity))+":")+" ",
-		result.Summary()+"; run `pgregent status` for the remedy")
-	for _, f := range v.Findings {
-		switch {
-		case isRedundantFinding(o, f), slices.Contains(described, f.Code):
-		case f.Member == "":
-			a.printTableFootnote("   ", f.Cause)
-		default:
-			a.printTableFootnote("   ", f.Member+": "+f.Cause)
-		}
+	a.printSeverity(o.Severity(), sentence)
+	for _, d := range health.Diagnose(findings) {
+		a.printDiagnosis(d, verbose)
 	}
 }
 
-// isRedundantFinding reports whether a finding repeats the summary, a member's problem, or that a member is unreachable.
-func isRedundantFinding(o overview.Overview, f health.Finding) bool {
-	i := slices.IndexFunc(o.Members, func(m overview.MemberOverview) bool { return m.Name == f.Member })
-	if i < 0 {
-		return f.Code == problemcode.NoLeader
+func (a *app) printSeverity(s health.Severity, sentence string) {
+	a.printVerdict(severityColor(s), strings.ToUpper(string(s)), withoutControlChars(sentence))
+}
+
+// printDiagnosis prints a cause and its remedy. It only names the consequences, unless verbose is set.
+func (a *app) printDiagnosis(d health.Diagnosis, verbose bool) {
+	for i, f := range d.Causes {
+		if i+1 < len(d.Causes) && d.Causes[i+1].Remedy == f.Remedy {
+			f.Remedy = ""
+		}
+		a.printProblem(f.Member, problem.Problem{Code: f.Code, Cause: f.Cause, Remedy: f.Remedy})
 	}
-	m := o.Members[i]
-	isSame := func(p problem.Problem) bool { return p.Code == f.Code }
-	return !m.Reachable || slices.ContainsFunc(problem.Merge(m.ProblemDetails, m.Problems), isSame)
+	if !verbose && len(d.Consequences) > 0 {
+		a.printTableFootnote("   Consequences: ", withoutControlChars(d.ConsequenceTitles()))
+		return
+	}
+	for _, f := range d.Consequences {
+		text := causeAndCode(problem.Problem{Code: f.Code, Cause: f.Cause})
+		a.printTableFootnote("   "+labelOn("Consequence", f.Member)+" ", withoutControlChars(text))
+	}
+}
+
+// printProblem prints a problem of some members or, if members is empty, of the cluster.
+func (a *app) printProblem(members string, p problem.Problem) {
+	a.printTableFootnote(" "+a.colorize(red, labelOn("Problem", members))+" ", withoutControlChars(causeAndCode(p)))
+	if p.Remedy != "" {
+		a.printTableFootnote("   Remedy: ", withoutControlChars(p.Remedy))
+	}
+}
+
+func labelOn(label, members string) string {
+	if members == "" {
+		return label + ":"
+	}
+	return label + " on " + withoutControlChars(members) + ":"
+}
+
+// isInVerdict reports whether the verdict has a finding for a member's problem.
+func isInVerdict(o overview.Overview, member string, p problem.Problem) bool {
+	return o.Verdict != nil && slices.ContainsFunc(o.Verdict.Findings, func(f health.Finding) bool {
+		return f.Code == p.Code && (f.Member == member || f.Member == "")
+	})
+}
+
+// withoutControlChars removes the characters with which a text from the DCS or from a member could control the terminal.
+func withoutControlChars(text string) string {
+	return strings.Join(strings.FieldsFunc(text, unicode.IsControl), " ")
 }
 
 func severityColor(s health.Severity) color {
 	colors := map[health.Severity]color{health.SeverityOK: green, health.SeverityWarning: yellow, health.SeverityCritical: red}
 	return cmp.Or(colors[s], bold)
-}
-
-// isSurvivalMisleading reports whether the sentence that the cluster survives a failure would end the report of a critical finding,
-// where it would read as an all-clear.
-func isSurvivalMisleading(o overview.Overview) bool {
-	v := o.Verdict
-	return v != nil && v.Severity == health.SeverityCritical && v.FailoverPossible != nil && *v.FailoverPossible
 }

@@ -131,7 +131,7 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	require.Contains(t, run("list"), "survives the loss of any one machine, but a failover can lose")
 
 	run = withVoters(`{"voters":["pg1","pg2","w"],"unreachable":["w"]}`)
-	require.Regexp(t, `dcs_voter_unreachable .w.(?s:.*)does not survive the loss of pg1 or pg2`, run("list"))
+	require.Regexp(t, `does not survive the loss of pg1 or pg2(?s:.*)Problem on w: .*dcs_voter_unreachable`, run("list"))
 
 	require.NotContains(t, program(t, statuses())("list"), "survive", "an external DCS may depend on any machine")
 }

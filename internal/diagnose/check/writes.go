@@ -36,6 +36,8 @@ func (e *evaluation) describeWrites() string {
 		return "applications may be unable to connect to the primary, " + name
 	case has(problemcode.DefaultReadOnly, problemcode.DatabaseReadOnly):
 		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
+	case slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.FailoverImpossible }):
+		return "applications can write to " + name + ", but no member could take over if it failed"
 	}
 	return "applications can write to " + name
 }

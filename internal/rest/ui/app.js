@@ -46,6 +46,7 @@ const decodeCluster = raw => ({
 	acceptsWrites: raw.accepts_writes,
 	healthy: raw.healthy,
 	severity: raw.verdict?.severity,
+	writes: raw.verdict?.writes,
 	findings: raw.verdict?.findings?.map(decodeFinding),
 	backups: raw.verdict?.backups && decodeBackups(raw.verdict.backups),
 	proxies: raw.verdict?.proxies ?? [],
@@ -270,7 +271,8 @@ function verdict() {
 	const leader = cluster.members.find(isLeader)
 	const standbyCluster = leader?.role === 'standby leader'
 	const serves = cluster.acceptsWrites || standbyCluster && leader.reachable
-	const severity = SEVERITIES[serves ? cluster.severity ?? (cluster.healthy ? 'ok' : 'warning') : 'critical']
+	const reported = cluster.severity ?? (cluster.healthy ? 'ok' : serves ? 'warning' : 'critical')
+	const severity = SEVERITIES[reported === 'ok' && !serves ? 'critical' : reported]
 	if (leader && !leader.reachable) {
 		return { ...severity, note: `leader unreachable${leader.lastSeen ? `, last seen ${formatDuration(clock() - leader.lastSeen)} ago` : ''}` }
 	}
@@ -290,6 +292,7 @@ function renderHealth() {
 	const findings = cluster.findings ?? cluster.members.flatMap(({ name, problems }) => problems.map(cause => ({ member: name, cause })))
 	const describe = ({ member, cause, remedy }) => [h('b', null, member ?? cluster.scope), ': ', cause, remedy && `; ${remedy}`]
 	const causes = findings.filter(finding => !finding.causedBy)
+	const headline = causes.length && cluster.writes ? `${capitalize(cluster.writes)}.` : cluster.summary
 	const problems = causes.map(finding => {
 		const isLastOfCode = finding === causes.findLast(other => other.code === finding.code)
 		const consequences = findings.filter(other => other.causedBy && other.causedBy === finding.code)
@@ -306,7 +309,7 @@ function renderHealth() {
 	update('health',
 		h('div', { id: 'verdict', class: classes('verdict', tone) },
 			h('svg', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, h('circle', { cx: 12, cy: 12, r: 12 }), h('path', { d: ICONS[tone] })),
-			h('div', null, h('h1', null, title, note && [' ', h('span', null, note)]), h('p', null, cluster.summary))),
+			h('div', null, h('h1', null, title, note && [' ', h('span', null, note)]), h('p', null, headline))),
 		h('ul', { id: 'problems', 'aria-label': 'Problems', hidden: !problems.length }, problems),
 		h('dl', { class: 'stats' }, stats().map(({ label, value, note, tone }) => h('div', null,
 			h('dt', null, label), h('dd', { class: classes('value', tone) }, value), h('dd', { class: 'muted' }, note)))))

@@ -23,6 +23,8 @@ type ClusterObservation struct {
 // but includes their earlier failures.
 type Verdict struct {
 	Severity health.Severity `json:"severity"`
+	// Writes says in one sentence whether applications can write.
+	Writes string `json:"writes,omitempty"`
 	// Findings is sorted by descending severity, and omits those that do not affect the verdict.
 	Findings []health.Finding `json:"findings,omitempty"`
 	// FailoverPossible reports whether a member would take over if the leader failed. It is nil if that is unknown.

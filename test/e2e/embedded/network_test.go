@@ -3,20 +3,15 @@ package embedded
 import (
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/miekg/dns"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
@@ -73,53 +68,13 @@ func TestPrivilegedQuorumAfterPartition(t *testing.T) {
 	c.AwaitHealthy()
 }
 
-// nameServer is the DNS server of all machines. Their search domain is "test".
-type nameServer struct {
-	addresses sync.Map // by fully qualified name
-	isDown    atomic.Bool
-}
-
-func startNameServer(t *testing.T) *nameServer {
-	s := &nameServer{}
-	// This setting belongs to the test's network namespace, and the mount to its mount namespace.
-	require.NoError(t, os.WriteFile("/proc/sys/net/ipv4/ip_unprivileged_port_start", []byte("0"), 0))
-	conn, err := net.ListenPacket("udp", rig.SwitchAddress+":53")
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	go func() { _ = dns.ActivateAndServe(nil, conn, s) }()
-	config := filepath.Join(t.TempDir(), "resolv.conf")
-	require.NoError(t, os.WriteFile(config, []byte("search other test\nnameserver "+rig.SwitchAddress+"\n"), 0o644))
-	require.NoError(t, unix.Mount(config, "/etc/resolv.conf", "", unix.MS_BIND, ""))
-	t.Cleanup(func() { _ = unix.Unmount("/etc/resolv.conf", unix.MNT_DETACH) })
-	return s
-}
-
-func (s *nameServer) set(m *initrig.Member, address string) {
-	s.addresses.Store(m.Name+".test.", address)
-}
-
-func (s *nameServer) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
-	if s.isDown.Load() {
-		return
-	}
-	q, response := query.Question[0], new(dns.Msg).SetReply(query)
-	response.Authoritative = true
-	if address, ok := s.addresses.Load(q.Name); !ok {
-		response.Rcode = dns.RcodeNameError
-	} else if q.Qtype == dns.TypeA {
-		header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: q.Qclass}
-		response.Answer = []dns.RR{&dns.A{Hdr: header, A: net.ParseIP(address.(string))}}
-	}
-	_ = w.WriteMsg(response)
-}
-
 // TestPrivilegedDNSOutage loses the leader, restarts it and the proxy, and clones a member, all while DNS does not respond.
 // Afterward a standby must follow a changed answer.
 func TestPrivilegedDNSOutage(t *testing.T) {
 	machines := rig.NewSwitch(t, 3)
-	names := startNameServer(t)
+	names := initrig.StartNameServer(t)
 	c := initOnMachines(t, machines, func(m *initrig.Member) string {
-		names.set(m, m.Namespace.Address(1))
+		names.Set(m, m.Namespace.Address(1))
 		return m.Name
 	}, "--set", "postgresql.parameters.wal_receiver_timeout=5s")
 	members := slices.Clone(c.Members)
@@ -158,7 +113,7 @@ func TestPrivilegedDNSOutage(t *testing.T) {
 		})
 	})
 
-	names.isDown.Store(true)
+	names.IsDown.Store(true)
 	awaitCommit()
 	lost := awaitFaultTolerance(t, c)
 	lost.Kill()
@@ -172,15 +127,15 @@ func TestPrivilegedDNSOutage(t *testing.T) {
 	leader.Run("reinit", "main", lost.Name, "--force", "--wait")
 	require.Same(t, leader, awaitFaultTolerance(t, c))
 
-	names.isDown.Store(false)
+	names.IsDown.Store(false)
 	temporary := leader.Namespace.Address(2)
 	require.NoError(t, leader.Namespace.IP("address add "+temporary+"/8 dev eth0"))
-	names.set(leader, temporary)
+	names.Set(leader, temporary)
 	lost.Stop()
 	lost.Start()
 	const upstreamAddress = `SELECT substring(conninfo FROM 'hostaddr=(\S+)') FROM pg_stat_wal_receiver WHERE status = 'streaming'`
 	lost.AwaitValue(upstreamAddress, temporary)
-	names.set(leader, leader.Namespace.Address(1))
+	names.Set(leader, leader.Namespace.Address(1))
 	require.NoError(t, leader.Namespace.IP("address delete "+temporary+"/8 dev eth0"))
 	lost.AwaitValue(upstreamAddress, leader.Namespace.Address(1))
 	awaitCommit()

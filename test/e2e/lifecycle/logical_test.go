@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"syscall"
@@ -14,19 +13,6 @@ import (
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
-// subscribe starts another cluster that publishes the table t, and subscribes c to it. It returns the publisher.
-func subscribe(t *testing.T, c *initrig.Cluster, options string) *initrig.Member {
-	other := initrig.New(t)
-	other.BinDir = c.BinDir
-	publisher := other.Init("publisher", "--set", "postgresql.parameters.wal_level=logical")
-	other.Exec("CREATE ROLE subscriber LOGIN REPLICATION PASSWORD 'secret'; CREATE TABLE t (i int PRIMARY KEY); " +
-		"GRANT SELECT ON t TO subscriber; CREATE PUBLICATION p FOR TABLE t")
-	c.Exec("CREATE TABLE t (i int PRIMARY KEY)")
-	c.Exec(fmt.Sprintf("CREATE SUBSCRIPTION orders CONNECTION 'host=%s port=%d dbname=postgres user=subscriber password=secret' "+
-		"PUBLICATION p WITH (copy_data = false%s)", publisher.Host, publisher.PGPort, options))
-	return publisher
-}
-
 // TestSubscriberFailover checks that no command promises the rows of a subscription, and that the printed remedy keeps a
 // row that only the lost leader had received.
 func TestSubscriberFailover(t *testing.T) {
@@ -35,7 +21,7 @@ func TestSubscriberFailover(t *testing.T) {
 	pg2 := c.Join("pg2")
 	c.Join("pg3")
 	c.AwaitHealthy()
-	publisher := subscribe(t, c, "")
+	publisher := c.Subscribe("")
 	awaitCommandOutput(t, pg1, "subscription orders", "whatif", "--lost", "pg1")
 	finding := awaitFinding(pg1, "subscription_asynchronous")
 	require.True(t, checkResult(pg1).Failover.MayLoseCommits)
@@ -67,7 +53,7 @@ func TestConflictDetectionSlot(t *testing.T) {
 	pg1 := c.Init("pg1", "--set", "postgresql.parameters.hot_standby_feedback=on", "--set", "postgresql.parameters.track_commit_timestamp=on")
 	pg2 := c.Join("pg2")
 	c.AwaitHealthy()
-	subscribe(t, c, ", retain_dead_tuples, synchronous_commit = on")
+	c.Subscribe(", retain_dead_tuples, synchronous_commit = on")
 	const countSlot = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'pg_conflict_detection' AND xmin IS NOT NULL"
 	pg1.AwaitValue(countSlot, "1")
 	require.NotContains(t, checkResult(pg1).Text(), "pg_conflict_detection")

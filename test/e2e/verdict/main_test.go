@@ -20,5 +20,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return postgrestest.Main(m) }))
+	os.Exit(rig.WithEmbeddedEtcd(".", func() int {
+		if code := rig.MainWithMachines(m); code != 0 {
+			return code
+		}
+		return postgrestest.Main(m)
+	}))
 }

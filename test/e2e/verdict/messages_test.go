@@ -1,17 +1,24 @@
 package verdict
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-// maxDiagnosisLines limits what pgregent status prints above the members.
-const maxDiagnosisLines = 10
+const (
+	// maxDiagnosisLines limits the verdict together with its cause, remedy and consequences.
+	maxDiagnosisLines = 10
+	// agreementTimeout allows for conditions that the members notice only in a periodic sample.
+	agreementTimeout = 90 * time.Second
+)
 
 // singleCauses names the conditions that last until they are repaired, and that have one cause.
 var singleCauses = []string{
@@ -26,60 +33,97 @@ var singleCauses = []string{
 	"private-key-world-readable", "pre-promote-missing", "archive-program-missing-on-standbys", "table-left-unlogged", "locale-missing",
 }
 
-// TestMessages checks that pgregent status reduces one injected condition to one problem, which names the thing to repair, and
-// that it agrees with check on the severity.
+// TestMessages checks that one injected condition is reported as one problem, which names the thing to repair, and that status,
+// check, list, explain, the status page and the alerts agree on its severity.
 func TestMessages(t *testing.T) {
 	all := slices.Concat(independent, documented)
+	page := startBrowser(t)
 	testbeds := sharedTestbed{}
 	defer testbeds.discard(t)
 	for _, name := range singleCauses {
 		t.Run(name, func(t *testing.T) {
 			c := all[slices.IndexFunc(all, func(c condition) bool { return c.name == name })]
-			testbeds.try(t, c, func(b *testbed) {
-				var previous, current string
-				// The diagnosis must repeat, because its first version may lack findings that follow a moment later.
-				err := retry(noticeTimeout+commitTimeout, checkInterval, func() (err error) {
-					previous = current
-					if current, err = b.diagnose(); err == nil && current != previous {
-						err = fmt.Errorf("the diagnosis has changed from %q to %q", previous, current)
-					}
-					return err
-				})
-				require.NoError(t, err)
-			})
+			testbeds.try(t, c, func(b *testbed) { b.requireOneProblem(page) })
 		})
 	}
 }
 
-var diagnosisTitle = regexp.MustCompile(`(?s)Problem:.*?\[(\w+)[^]]*\]\n  (?:Consequences|Do this):`)
-
-// diagnose runs pgregent status, and returns the verdict and the code of its problem if it is reported properly.
-func (b *testbed) diagnose() (string, error) {
-	out, err := b.console().Command("status")
-	if err != nil {
-		return "", fmt.Errorf("%w: %s", err, out)
+// TestPrivilegedIncidentMessages is like TestMessages, for incidents that need a cluster of their own.
+func TestPrivilegedIncidentMessages(t *testing.T) {
+	page := startBrowser(t)
+	for _, c := range incidents {
+		t.Run(c.name, func(t *testing.T) {
+			b := newTestbed(t)
+			defer b.destroy(t)
+			b.condition = c
+			require.NoError(t, c.inject(b))
+			b.requireOneProblem(page)
+		})
 	}
-	text, _, _ := strings.Cut(out, "\n\n")
-	verdict, _, _ := strings.Cut(text, ":")
-	title := diagnosisTitle.FindStringSubmatch(text)
-	if out != b.lastStatus {
-		b.t.Logf("status:\n%s", out)
-		b.lastStatus = out
+}
+
+// requireOneProblem waits until every output reports the condition properly, and logs what the commands have printed.
+func (b *testbed) requireOneProblem(page browser) {
+	var outputs map[string]string
+	var previous string
+	err := retry(agreementTimeout, time.Second, func() error {
+		outputs = map[string]string{}
+		before := previous
+		previous = ""
+		verdict, code, err := b.diagnose("status", outputs)
+		if err != nil {
+			return err
+		}
+		// The diagnosis must repeat, because its first version may lack findings that follow a moment later.
+		if previous = verdict + " " + code; previous != before {
+			return fmt.Errorf("the diagnosis has changed from %q to %q", before, previous)
+		}
+		for _, command := range []string{"check", "list", "explain"} {
+			if v, c, err := b.diagnose(command, outputs); err != nil || v != verdict || c != code {
+				return errors.Join(fmt.Errorf("status says %s, but %s says %s %s", previous, command, v, c), err)
+			}
+		}
+		if v, problems, err := page.verdict(b.console()); err != nil || !strings.EqualFold(v, verdict) {
+			return errors.Join(fmt.Errorf("status says %s, but the page says %s: %s", previous, v, problems), err)
+		}
+		return b.compareAlerts(verdict)
+	})
+	for _, command := range slices.Sorted(maps.Keys(outputs)) {
+		b.t.Logf("pgregent %s\n%s", command, outputs[command])
+	}
+	require.NoError(b.t, err)
+}
+
+var (
+	// diagnosisPattern matches the verdict, and what follows it up to the next section. In the output of check, the first empty line
+	// precedes the findings.
+	diagnosisPattern = regexp.MustCompile(`(?m)^(OK|WARNING|CRITICAL|UNKNOWN): .*\n(?:.+\n|\n[A-Z]{4,} .+\n)*`)
+	problemPattern   = regexp.MustCompile(`(?ms)^ Problem[ :].*?\[([a-z_]+)\]$|^(?:WARNING|CRITICAL|UNKNOWN) ([a-z_]+)`)
+)
+
+// diagnose runs a command, and returns the verdict and the code of its problem if it reports one properly.
+func (b *testbed) diagnose(command string, outputs map[string]string) (verdict, code string, err error) {
+	out, _ := b.console().Command(command) // The exit status of check is its verdict.
+	outputs[command] = out
+	diagnosis := diagnosisPattern.FindStringSubmatch(out)
+	if diagnosis == nil {
+		return "", "", fmt.Errorf("%s gives no verdict", command)
+	}
+	text := diagnosis[0]
+	var codes []string
+	for _, match := range problemPattern.FindAllStringSubmatch(text, -1) {
+		codes = append(codes, match[1]+match[2])
 	}
 	// The operator of TestVerdict accepts the same two kinds of remedy.
 	unwrapped := strings.Join(strings.Fields(text), " ")
-	namesRepair := regexp.MustCompile("(?i)"+b.condition.names).MatchString(unwrapped) || strings.Contains(unwrapped, "Do this: run `")
-	switch r := b.check(); {
-	case title == nil:
-		return "", fmt.Errorf("no problem is reported: %s", r)
-	case strings.Contains(text, "Other problems:"):
-		return "", fmt.Errorf("several problems are reported: %s", r)
+	namesRepair := regexp.MustCompile("(?i)"+b.condition.names).MatchString(unwrapped) || strings.Contains(unwrapped, "Remedy: run `")
+	switch codes = slices.Compact(codes); {
+	case len(codes) != 1 || strings.Contains(text, "Other problems:"):
+		return "", "", fmt.Errorf("%s does not report exactly one problem", command)
 	case !namesRepair:
-		return "", fmt.Errorf("%w: %s", errNotNamed, r)
-	case strings.Count(text, "\n") >= maxDiagnosisLines:
-		return "", fmt.Errorf("the diagnosis has more than %d lines", maxDiagnosisLines)
-	case !strings.EqualFold(verdict, r.Verdict):
-		return "", fmt.Errorf("status says %s, but check says %s", verdict, r)
+		return "", "", fmt.Errorf("%s: %w", command, errNotNamed)
+	case strings.Count(text, "\n") > maxDiagnosisLines:
+		return "", "", fmt.Errorf("the diagnosis of %s has more than %d lines", command, maxDiagnosisLines)
 	}
-	return verdict + " " + title[1], nil
+	return diagnosis[1], codes[0], nil
 }

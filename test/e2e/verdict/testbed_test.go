@@ -31,7 +31,6 @@ type testbed struct {
 	suspended   []*os.Process
 	repaired    bool
 	lastReport  string
-	lastStatus  string
 }
 
 // sharedT reports failures to the current subtest, but postpones cleanup until the testbed is destroyed.
@@ -42,11 +41,15 @@ type sharedT struct {
 
 func (t *sharedT) Cleanup(f func()) { t.cleanups = append(t.cleanups, f) }
 
-func (b *testbed) create(t *testing.T) {
+// newTestbed returns a testbed without members.
+func newTestbed(t *testing.T) *testbed {
+	b := &testbed{configs: map[*initrig.Member][]byte{}, acknowledged: map[string][]int{}}
 	b.t.TB = t
 	b.Cluster = initrig.New(&b.t)
-	b.configs = map[*initrig.Member][]byte{}
-	b.acknowledged = map[string][]int{}
+	return b
+}
+
+func (b *testbed) create(t *testing.T) {
 	var options []string
 	for _, p := range []string{"archive_mode=on", "max_connections=30", "max_prepared_transactions=2", "wal_level=logical"} {
 		options = append(options, "--set", "postgresql.parameters."+p)
@@ -57,11 +60,7 @@ func (b *testbed) create(t *testing.T) {
 		b.useLocalesOf(name)
 		b.Join(name)
 	}
-	account, err := user.Current()
-	require.NoError(t, err)
-	if account.Username != b.Superuser { // Steps use peer authentication.
-		b.Exec("CREATE USER " + pgx.Identifier{account.Username}.Sanitize() + " SUPERUSER")
-	}
+	b.admitTestUser()
 	require.NoError(t, steps(
 		shell(leader, "mkdir $ARCHIVE"),
 		configure(everyone, "postgresql.parameters.archive_command", "cp %p "+b.archiveDir()+"/%f"),
@@ -71,10 +70,20 @@ func (b *testbed) create(t *testing.T) {
 		shopSQL(leader, schema...),
 	)(b))
 	for _, m := range b.Members {
-		b.configs[m], err = os.ReadFile(m.Config)
+		config, err := os.ReadFile(m.Config)
 		require.NoError(t, err)
+		b.configs[m] = config
 	}
 	require.NoError(t, b.awaitOK(), "a new cluster")
+}
+
+// admitTestUser lets steps use peer authentication.
+func (b *testbed) admitTestUser() {
+	account, err := user.Current()
+	require.NoError(b.t, err)
+	if account.Username != b.Superuser {
+		b.Exec("CREATE USER " + pgx.Identifier{account.Username}.Sanitize() + " SUPERUSER")
+	}
 }
 
 // installLocale gives a member its own copy of the locale of the database shop.

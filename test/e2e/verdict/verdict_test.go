@@ -69,7 +69,7 @@ func (s *sharedTestbed) try(t *testing.T, c condition, judge func(*testbed)) {
 		}
 	}()
 	if s.b == nil {
-		s.b = &testbed{}
+		s.b = newTestbed(t)
 		s.b.create(t)
 	}
 	s.b.begin(t, c)
