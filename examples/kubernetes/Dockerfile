@@ -11,3 +11,4 @@ RUN make -C /src build && mkdir /programs && cp /src/bin/pgregent /src/bin/pgreg
 # /usr/local/sbin precedes Patroni's directory in PATH.
 FROM $IMAGE
 COPY --from=build /programs/ /usr/local/sbin/
+COPY --from=build /src/docs/ /usr/share/doc/pgregent/docs/

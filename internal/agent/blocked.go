@@ -47,20 +47,20 @@ func (s *stuckState) recordAndCheckReportDue(reason policy.Reason, now, ttl time
 	return true
 }
 
+// component.NameMember puts the member's name in place of "this member".
 const (
 	remedyOtherMembers = "start the members that are down, and read their logs if they do not take over"
 	remedyDataDir      = "correct the data directory or the setting that the cause names"
 	remedyReachLeader  = "check that the leader's PostgreSQL is running and that this member can reach its " +
 		"postgresql.connect_address"
-	remedyGuard = "check guard.log in the state directory, and whether the guard process is stopped or starved"
+	remedyRewind = "correct what prevents the rewind, which pgregent retries; only if you cannot, run `pgregent reinit this member`"
+	remedyGuard  = "check guard.log in the state directory, and whether the guard process is stopped or starved"
 )
 
 // noLeaderRemedies holds the remedy for each reason that can keep a cluster without a leader.
 var noLeaderRemedies = map[policy.Reason]string{
-	policy.ReasonNotEligible: "correct the cause, or start a member that is eligible; if none is left, " +
-		"`pgregent failover --candidate NAME` promotes a member and gives up the commits that it lacks",
-	policy.ReasonWaitTarget: "start the member that has all WAL; if it is lost, " +
-		"`pgregent failover --candidate NAME` promotes another member and gives up the commits that it lacks",
+	policy.ReasonNotEligible:       "correct the cause, or start a member that is eligible; `pgregent check` shows what else can be done",
+	policy.ReasonWaitTarget:        "start the member that has all WAL; if it is lost, `pgregent check` shows what else can be done",
 	policy.ReasonWaitMembers:       remedyOtherMembers,
 	policy.ReasonWaitVotes:         remedyOtherMembers,
 	policy.ReasonWaitLease:         "check that the DCS accepts writes, and start the members that are down",
@@ -81,7 +81,7 @@ var joinRemedies = map[policy.Reason]string{
 	policy.ReasonRejoining:         remedyReachLeader,
 	policy.ReasonRepointing:        remedyReachLeader,
 	policy.ReasonCloning:           remedyReachLeader,
-	policy.ReasonDiverged:          "correct what prevents the rewind, or run `pgregent reinit` for this member",
+	policy.ReasonDiverged:          remedyRewind,
 	policy.ReasonGuardUnresponsive: remedyGuard,
 	policy.ReasonDataProblem:       remedyDataDir,
 }

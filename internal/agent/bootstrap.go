@@ -177,7 +177,7 @@ func (n *Node) retryRemoveClusterKeys(ctx context.Context, epoch uint64, nonce s
 		case err == nil:
 			return nil
 		case errors.Is(err, errGuardReplaced):
-			remedy := fmt.Sprintf("stop all members and run `pgregent remove %s`", n.cfg.Scope)
+			remedy := fmt.Sprintf("unless another member has created the cluster since, stop all members and run `pgregent remove %s`", n.cfg.Scope)
 			n.log.Error("DCS keys of failed bootstrap must be removed manually", "error", err, "remedy", remedy)
 			return fmt.Errorf("cannot remove the DCS keys of the failed bootstrap: %w; %s", err, remedy)
 		}

@@ -18,8 +18,7 @@ var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 	policy.TaskClone: {Code: problemcode.CloneFailed, Cause: "clone",
 		Remedy: "correct the error; if it names no cause, check the source's pg_hba and max_wal_senders, the " +
 			"replication credentials and free disk space; pgregent keeps retrying"},
-	policy.TaskRewind: {Code: problemcode.RewindFailed, Cause: "rewind",
-		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
+	policy.TaskRewind: {Code: problemcode.RewindFailed, Cause: "rewind", Remedy: remedyRewind},
 	planned.TaskRelink: {Code: problemcode.UpgradeStepFailed, Cause: "relinking",
 		Remedy: "correct the error; pgregent retries, and clones the member once a primary of the new version runs"},
 	planned.TaskSwitchVersion: {Code: problemcode.UpgradeStepFailed, Cause: "switching to the new version",
@@ -41,7 +40,7 @@ func (t *tasks) reportDataProblems() {
 	case missing != "":
 		t.Problems.Set(problemcode.DataDirIncomplete,
 			"the data directory is incomplete ("+missing+"), so this member is not started, promoted or cloned from",
-			"mount the missing file system, or run `pgregent reinit` if its files are lost")
+			"mount the missing file system; only if its files are lost, run `pgregent reinit "+t.Self.Name+"`")
 	case t.Problems.Has(problemcode.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
 		t.Problems.Clear(problemcode.DataDirIncomplete)
 		t.LastOutcome.retries = nil // Failures caused by the missing files must not lead to a reinitialization.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -111,6 +112,9 @@ func (m *probeMonitor) run(ctx context.Context, probe probeFunc, failed []featur
 	})
 	if err != nil {
 		results = untestedProbeResults(feature.ProbeUnknown, err.Error(), "report this defect of the controller")
+	}
+	for i := range results {
+		results[i].Remedy = component.NameMember(results[i].Remedy, m.report.Load().Name)
 	}
 	if ctx.Err() != context.Canceled { // A probe that was interrupted fails without a cause.
 		m.recordFailures(results, postmasterRunOf(before), memberStates(before))

@@ -114,7 +114,7 @@ func (m DCSMove) checkLeaderMayMove(from, to State) error {
 	case len(to.Members) > 0:
 		return errors.New("the new DCS has members of a cluster with this name; if they have just left it, wait ttl seconds")
 	case to.Initialize.Present && to.Initialize.SystemID != from.Initialize.SystemID:
-		return errors.New("the new DCS holds another cluster with this name; delete it with pgregent remove")
+		return errors.New("the new DCS holds another cluster with this name; use another namespace in it")
 	}
 	if why := planned.WhyOperationBlocked(from.Cluster, planned.OpDCSMove, m.Host.Now()); why != "" {
 		return errors.New(why)

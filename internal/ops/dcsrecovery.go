@@ -93,11 +93,11 @@ func (r DCSRecovery) plan(ctx context.Context) (plan RecoveryPlan, err error) {
 	voters = slices.DeleteFunc(voters, func(m EtcdMember) bool { return m.Name == r.Member })
 	plan.hasOtherVoters = len(voters) > 0
 	if plan.hasOtherVoters && r.Machine.HasQuorum(ctx) {
-		name := "NAME"
+		advice := "pgregent status shows which machines are down"
 		if len(r.Lost) == 1 {
-			name = r.Lost[0]
+			advice = "if " + r.Lost[0] + " is gone for good, run pgregent member remove " + r.Lost[0]
 		}
-		return plan, errorBeforeAnyChange(api.ErrRejected, "the DCS has a quorum; remove a lost member with pgregent member remove %s", name)
+		return plan, errorBeforeAnyChange(api.ErrRejected, "the DCS has a quorum and needs no recovery; %s", advice)
 	}
 	known := cluster.FromSnapshot(r.Machine.LastKnownKeys(ctx))
 	peers := slices.DeleteFunc(known.KnownMembers(true), func(m cluster.Member) bool { return m.Name == r.Member })

@@ -29,7 +29,7 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 			Cause:  "a promotion needs a new session, and PostgreSQL rejects the superuser's password",
 			Remedy: "correct the password; see " + string(problemcode.PasswordRejected)})
 	}
-	if p := s.streamFailureTracker.problem(); p.Code != "" && !passwordBlocks(pgclient.Replication) {
+	if p := s.streamFailureTracker.problem(s.client); p.Code != "" && !passwordBlocks(pgclient.Replication) {
 		st.Problems = append(st.Problems, p)
 	}
 }

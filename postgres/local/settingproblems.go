@@ -86,6 +86,20 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 	return found
 }
 
+// defaultReadOnlyProblem reports that a configuration file turns default_transaction_read_only on.
+func defaultReadOnlyProblem(file string) problem.Problem {
+	remedy := "`pgregent edit-config -p default_transaction_read_only=off`, and remove the parameter from the agent's " +
+		"configuration file on this member if it is set there"
+	if file == "postgresql.auto.conf" {
+		remedy = "`ALTER SYSTEM RESET default_transaction_read_only` and `SELECT pg_reload_conf()` on this member"
+	}
+	return problem.Problem{
+		Code:   problemcode.DefaultReadOnly,
+		Cause:  "default_transaction_read_only is on, so clients cannot write unless they override it",
+		Remedy: "if that is not intended, run " + remedy,
+	}
+}
+
 // writeBlockingProblems returns the settings in effect that keep every client from writing on a primary. It uses
 // the server's values, because ALTER SYSTEM and pg_reload_conf change them without the agent.
 func (l *sqlObserver) writeBlockingProblems(ctx context.Context, s *Server, row statusRow) []problem.Problem {
@@ -93,12 +107,10 @@ func (l *sqlObserver) writeBlockingProblems(ctx context.Context, s *Server, row 
 	if row.Recovery {
 		return found
 	}
-	if row.ReadOnly && l.parameterSourceFile(ctx, "default_transaction_read_only") != "" {
-		found = append(found, problem.Problem{
-			Code:   problemcode.DefaultReadOnly,
-			Cause:  "default_transaction_read_only is on, so clients cannot write unless they override it",
-			Remedy: "turn it off if that is not intended",
-		})
+	if row.ReadOnly {
+		if file := l.parameterSourceFile(ctx, "default_transaction_read_only"); file != "" {
+			found = append(found, defaultReadOnlyProblem(file))
+		}
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// Report only a value that the operator has set. The HA loop reports on the value that it sets with

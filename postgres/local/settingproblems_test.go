@@ -65,7 +65,7 @@ func TestWriteBlockers(t *testing.T) {
 		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
 	require.NotZero(t, problem.Find(found, problemcode.SyncStandbyNamesUnmet))
-	require.NotZero(t, problem.Find(found, problemcode.DefaultReadOnly))
+	require.Contains(t, problem.Find(found, problemcode.DefaultReadOnly).Remedy, "`ALTER SYSTEM RESET default_transaction_read_only`")
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, time.Minute,

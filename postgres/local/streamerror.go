@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -75,7 +76,7 @@ func (s *Server) trackStreamingFailure(ctx context.Context, st postgres.Status) 
 }
 
 // problem returns the entry for Status.Problems, or the zero value.
-func (e *streamFailureTracker) problem() problem.Problem {
+func (e *streamFailureTracker) problem(client *pgclient.Client) problem.Problem {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	remedy := "check the upstream server and the network"
@@ -89,11 +90,11 @@ func (e *streamFailureTracker) problem() problem.Problem {
 	case e.lastLoggedError == "", strings.Contains(e.lastLoggedError, "has already been removed"): // the HA loop reports missing WAL
 		return problem.Problem{}
 	case strings.Contains(e.lastLoggedError, pgclient.ReceiverService):
-		remedy = "a server that was started manually cannot stream; run `pgregent restart`"
+		remedy = "a server that was started manually cannot stream; run " + client.FormatMemberCommand("restart")
 	case strings.Contains(e.lastLoggedError, "pg_hba.conf"), strings.Contains(e.lastLoggedError, "authentication failed"):
 		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
 	case strings.Contains(e.lastLoggedError, "is not permitted to log in"):
-		remedy = "run ALTER ROLE ... LOGIN for the replication user on the primary"
+		remedy = "run `ALTER ROLE " + pgsql.QuoteIdent(client.WorkingCredentials(pgclient.Replication).Username) + " LOGIN` on the primary"
 	case strings.Contains(e.lastLoggedError, "max_wal_senders"):
 		remedy = "raise max_wal_senders"
 	case strings.Contains(e.lastLoggedError, "replication slot"):
@@ -101,7 +102,7 @@ func (e *streamFailureTracker) problem() problem.Problem {
 	case strings.Contains(e.lastLoggedError, "SSL"), strings.Contains(e.lastLoggedError, "certificate"):
 		remedy = "check the ssl settings in postgresql.authentication.replication and on the upstream server"
 	case strings.Contains(e.lastLoggedError, "timeline"), strings.Contains(e.lastLoggedError, "identifier differs"):
-		remedy = "if it persists, run `pgregent reinit`"
+		remedy = "check that the upstream's address leads to this cluster; pgregent rewinds or clones a replica that has diverged"
 	}
 	return problem.Problem{Code: problemcode.NotStreaming, Cause: "this replica cannot stream (" + e.lastLoggedError + ")", Remedy: remedy}
 }

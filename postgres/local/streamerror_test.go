@@ -19,7 +19,7 @@ func TestIdleReplicaWithoutLoggedError(t *testing.T) {
 	problemAfter := func(d time.Duration) string {
 		st.At += d
 		r.trackStreamingFailure(t.Context(), st)
-		return r.streamFailureTracker.problem().String()
+		return r.streamFailureTracker.problem(r.client).String()
 	}
 	require.Empty(t, problemAfter(time.Hour))
 	st.Replayed++

@@ -39,7 +39,7 @@ func (s *session) primaryService() string {
 var podAdvice = [][2]string{
 	{`start its machine and its agent; if they are`, "find out with `kubectl describe pod` why its Pod is down; if it is"},
 	{`start its machine and its agent`, "find out with `kubectl describe pod` why its Pod is down"},
-	{`if pgregent init ran again on that machine, .*; otherwise `, ""},
+	{`; only if pgregent init ran again on that machine, .*`, ""},
 	{`access to the DCS or stop it`, "access to the DCS or delete its Pod (with --force if its node has failed)"},
 	{`restart (the|their) agents`, "recreate the Pods"},
 	{`restart the agent( and PostgreSQL)?`, "recreate the Pod"},
@@ -48,10 +48,10 @@ var podAdvice = [][2]string{
 	{`correct it and reload`, "correct the ConfigMap and reload"},
 	{`run chmod o-rwx on it and reload`, "give its volume the defaultMode 0440, and recreate the Pods"},
 	{`reinstall PostgreSQL's package on`, "replace the image of"},
-	{`install on this member`, "add to the image"},
+	{`install on ([\w. -]+?) what`, "add to the image of $1 what"},
 	{`install it on`, "add it to the image of"},
 	{`\binstall (the |a later |PostgreSQL|pgBackRest)`, "use an image with $1"},
-	{`as root on this member`, "in an init container, or set fsGroup"},
+	{`as root on (this member|[\w.-]+)`, "in an init container, or set fsGroup"},
 	{`; if systemd has removed .* logind.conf`, ""},
 }
 

@@ -54,7 +54,7 @@ func checkAddressNotInOtherCluster(ctx context.Context, self join.Candidate) err
 		if peerSendsTLSHandshake(conn) {
 			peer, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
 			return fmt.Errorf("this machine appears to belong to an existing cluster: %s is connecting to its etcd peer "+
-				"address %s; to return it to that cluster, run `pgregent member remove %s` and `pgregent token create` on "+
+				"address %s; if it has lost its files, run `pgregent member remove %s` and `pgregent token create` on "+
 				"a member, then pgregent join here; to create a new cluster, remove this member from the old one or stop "+
 				"that cluster first", peer, address, self.Name)
 		}

@@ -43,7 +43,7 @@ func NewEnv(self Identity, host sched.Host, log *slog.Logger, disk Disk) Env {
 		LoopDisk: disk,
 		DataDisk: disk,
 		Inbox:    &Inbox{host: host},
-		Problems: &Problems{log: log, now: host.Now},
+		Problems: &Problems{member: self.Name, log: log, now: host.Now},
 		Counters: Counters{},
 	}
 }

@@ -14,6 +14,7 @@ import (
 // start, or a full disk. A problem is logged when it is raised, when its cause changes and when it clears. In between
 // it is shown in the member key, in GET /patroni and in the metrics.
 type Problems struct {
+	member string
 	log    *slog.Logger
 	now    func() time.Duration
 	active []activeProblem // sorted by code and subject
@@ -80,6 +81,9 @@ func SplitRemedy(explanation string) (cause, remedy string) {
 	return explanation, ""
 }
 
+// NameMember replaces the words "this member" in a remedy with the member's name. A remedy is usually read on another machine.
+func NameMember(remedy, name string) string { return strings.ReplaceAll(remedy, "this member", name) }
+
 // Clear clears all problems that have one of the codes.
 func (p *Problems) Clear(codes ...problem.Code) {
 	p.clearIf(func(a activeProblem) bool { return slices.Contains(codes, a.Code) })
@@ -101,6 +105,7 @@ func (p *Problems) ReplaceForSource(source ProblemSource, found []problem.Proble
 
 func (p *Problems) raise(source ProblemSource, next problem.Problem) {
 	next.Cause = OneLine(next.Cause)
+	next.Remedy = NameMember(next.Remedy, p.member)
 	i, exists := slices.BinarySearchFunc(p.active, next, compareProblems)
 	if !exists {
 		p.active = slices.Insert(p.active, i, activeProblem{source: source, raisedAt: p.now()})

@@ -45,3 +45,9 @@ func TestReplaceAffectsOnlyItsSource(t *testing.T) {
 	p.ReplaceForSource(SourceCallbacks, nil)
 	require.Equal(t, []problem.Problem{disk}, p.All())
 }
+
+func TestRemedyNamesMember(t *testing.T) {
+	p := Problems{member: "pg2", log: slog.New(slog.DiscardHandler), now: func() time.Duration { return 0 }}
+	p.Set("replay_paused", "replay is paused", "resume it on this member")
+	require.Equal(t, "resume it on pg2", p.All()[0].Remedy)
+}

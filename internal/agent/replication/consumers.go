@@ -92,7 +92,8 @@ func (s *Slots) reportSlotsAheadOfWAL() {
 			Subject: name,
 			Cause: fmt.Sprintf("logical slot %q has confirmed a position beyond the end of WAL, so its consumer receives no "+
 				"commit up to that position", name),
-			Remedy: fmt.Sprintf("stop the consumer, run `SELECT pg_drop_replication_slot('%s')`, and initialize the consumer again", name),
+			Remedy: fmt.Sprintf("stop the consumer, run `SELECT pg_drop_replication_slot('%s')` on this member, "+
+				"and initialize the consumer again", name),
 		})
 	}
 	s.Problems.ReplaceForSource(component.SourceSlotsAhead, found)

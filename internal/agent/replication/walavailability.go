@@ -139,7 +139,8 @@ func (s *WALRemovalDetector) handleCheckResult(leader string, at wal.Position, a
 		missing += " and has not been restored from the archive"
 	}
 	cause := missing
-	remedy := "pgregent reinitializes the replica automatically; while the cluster is paused, run `pgregent reinit`"
+	remedy := "pgregent reinitializes the replica automatically; if the cluster is paused, resume it, or run `pgregent reinit " +
+		s.Self.Name + "`"
 	if noCopy != nil {
 		cause += ", and the replica cannot be reinitialized: " + noCopy.Error()
 		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"

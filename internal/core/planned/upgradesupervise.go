@@ -172,7 +172,8 @@ func describeChecksumMismatches(c cluster.Cluster) (blockers []string) {
 	leader, _ := c.Member(c.Upgrade.Leader)
 	for _, m := range c.Members {
 		if m.Name != c.Upgrade.Keep && m.Upgrade.DataChecksums != leader.Upgrade.DataChecksums {
-			blockers = append(blockers, m.Name+": its setting of data checksums differs from the primary's; run `pgregent reinit` for it first")
+			blockers = append(blockers, m.Name+": its setting of data checksums differs from the primary's; "+
+				"stop it and run pg_checksums on it, or run `pgregent reinit "+m.Name+"`")
 		}
 	}
 	return blockers

@@ -137,7 +137,8 @@ func whyRecordMayBeOutdated(v View) Cause {
 		return causef("%s has a newer lease record than this node; restore that member's access to the DCS", newer)
 	case successor != "" && !forced:
 		return causef("the DCS was restored or has lost its keys, and %s has a timeline that no member's copy knows; "+
-			"choose the leader with pgregent failover --candidate NAME --force", successor)
+			"compare the members' data, and if that timeline is to continue, run pgregent failover --candidate %s --force; "+
+			"naming another member discards it", successor, successor)
 	case restoredSyncKeyMayBeOutdated(v) && !forced:
 		return causef("the DCS was restored or has lost its keys, and the last leader %s has more WAL than this node; repair that "+
 			"member, "+remedy, v.Lease.Holder, v.Self.Name)

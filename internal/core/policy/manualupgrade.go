@@ -98,7 +98,7 @@ func whyDataMayPredateUpgrade(v View) Cause {
 
 // foreignDataRemedy returns the remedy for a data directory that does not match the initialize key.
 func foreignDataRemedy(v View) string {
-	const remedy = "move the directory away or correct the scope setting"
+	const remedy = "correct the scope setting, or move the directory away"
 	if v.Lease.Holder == v.Self.Name && v.Server.WasPrimary {
 		return "if it is the result of pg_upgrade, delete the initialize key from the DCS or run pgregent remove, and " +
 			"otherwise " + remedy

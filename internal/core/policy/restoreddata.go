@@ -48,7 +48,7 @@ func restoredDataWaitDecision(why Cause) Decision {
 // nor the history of the data matters.
 func whyRestoredDataMayNotLead(v View) Cause {
 	r := v.Server.Restore
-	byRequest := fmt.Sprintf("to promote it, run pgregent failover --candidate %s --force", v.Self.Name)
+	byRequest := fmt.Sprintf("only if the cluster is to continue from the backup, run pgregent failover --candidate %s --force", v.Self.Name)
 	recoversToTarget := r.Prepared && r.Target != ""
 	switch {
 	case recoversToTarget && !v.Server.ReplayPaused:
@@ -61,8 +61,8 @@ func whyRestoredDataMayNotLead(v View) Cause {
 	case recoversToTarget && r.Action != "promote":
 		return causef("recovery from a backup is paused at its target (%s); check the data; %s", r.Target, byRequest)
 	case memberThatMayHaveData(v) != "":
-		return causef("this node was restored from a backup, and %s may have newer data; %s", memberThatMayHaveData(v),
-			byRequest)
+		return causef("this node was restored from a backup, and %s may have newer data; start that member; %s",
+			memberThatMayHaveData(v), byRequest)
 	}
 	return noCause
 }
@@ -99,6 +99,6 @@ func keepRestoredDataUntouched(v View, leader string) (Decision, bool) {
 	}
 	return restoredDataWaitDecision(causef(
 		"this node is prepared for point-in-time recovery (%s) and does not follow the leader %s; to return the "+
-			"cluster to that point, stop all other agents; to make this node a replica, run pgregent reinit %s",
+			"cluster to that point, stop all other agents; only if the restored data is not needed, run pgregent reinit %s",
 		v.Server.Restore.Target, leader, v.Self.Name)), true
 }

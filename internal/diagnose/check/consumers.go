@@ -38,6 +38,6 @@ func (e *evaluation) checkSlotConsumer(m Member, slot rest.SlotUsage) {
 			"read the consumer's log, and restart it if it hangs; if it confirms only rarely, turn on its heartbeats "+
 				"or raise --max-consumer-delay")
 	default:
-		e.addFinding(problemcode.ConsumerStalled, m.Name, cause+": no consumer is connected", e.inactiveSlotRemedy(slot.Name))
+		e.addFinding(problemcode.ConsumerStalled, m.Name, cause+": no consumer is connected", e.inactiveSlotRemedy(m.Name, slot.Name))
 	}
 }

@@ -19,7 +19,7 @@ func (e *evaluation) checkUnknownCA(m Member) bool {
 	}
 	e.addFinding(problemcode.MemberForeign, m.Name,
 		fmt.Sprintf("the server at its address has another CA than the other members, so it may belong to another cluster: %v", m.Err),
-		fmt.Sprintf("if pgregent init ran again on that machine, stop its agent, move its files away, run `pgregent member "+
-			"remove %s` here, and join the machine again; otherwise correct its certificate or ctl.cacert", m.Name))
+		fmt.Sprintf("correct its certificate or ctl.cacert; only if pgregent init ran again on that machine, stop its agent, "+
+			"move its files away, run `pgregent member remove %s` on another member, and join the machine again", m.Name))
 	return true
 }

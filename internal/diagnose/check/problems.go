@@ -26,9 +26,6 @@ func (e *evaluation) checkReportedProblems(m Member) {
 			continue // checkArchiver has more detail, and applies Options.MaxArchiveDelay.
 		}
 		remedy := cmp.Or(p.Remedy, genericRemedy)
-		if p.Code == problemcode.PostgresNotRunning && e.hasOtherLeader(m) {
-			remedy += "; if its data directory is damaged, run `pgregent reinit " + e.Cluster + " " + m.Name + " --force`"
-		}
 		if p.Code == problemcode.ArchiveStalled || p.Code == problemcode.ArchiveFailing || p.Code == problemcode.RestoreCommandHangs {
 			remedy = e.archiveRemedy(remedy)
 		}
@@ -42,11 +39,6 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		}
 		e.addFindingAs(severity, p.Code, m.Name, p.Cause, remedy)
 	}
-}
-
-func (e *evaluation) hasOtherLeader(m Member) bool {
-	leader := e.clusterState.Leader.Name
-	return leader != "" && leader != m.Name
 }
 
 // problemsOf returns the problems that a member has reported in its response.

@@ -34,3 +34,10 @@ func TestSafeRemedyPrecedesForcedFailover(t *testing.T) {
 		require.Regexp(t, "^bring pg1 and pg2 back online; or force a failover to pg3", f.remedy(t, problemcode.NoLeader))
 	}
 }
+
+// The agent reinitializes a replica whose start fails because of damage. Other causes, such as a port in use, are not in its data.
+func TestStoppedServerDoesNotSuggestReinit(t *testing.T) {
+	f := healthy()
+	f.pg2.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: problemcode.PostgresNotRunning, Cause: "Address already in use"}}
+	require.NotContains(t, f.remedy(t, problemcode.PostgresNotRunning), "reinit")
+}

@@ -75,7 +75,7 @@ func (e *evaluation) checkSlots(m Member) {
 		default:
 			e.addFinding(problemcode.SlotRetainsWAL, m.Name,
 				fmt.Sprintf("replication slot %q is inactive and retains %s of WAL", slot.Name, humanize.Bytes(slot.RetainedBytes)),
-				e.inactiveSlotRemedy(slot.Name))
+				e.inactiveSlotRemedy(m.Name, slot.Name))
 		}
 	}
 }
@@ -91,15 +91,15 @@ func (e *evaluation) idleSlotAdvice(m Member, slot rest.SlotUsage) string {
 	return "; if the slot is no longer needed, remove it with " + slotname.RemovalCommand(slot.Name)
 }
 
-func (e *evaluation) inactiveSlotRemedy(slot string) string {
+func (e *evaluation) inactiveSlotRemedy(member, slot string) string {
 	if _, permanent := e.clusterState.Config.Slots[slot]; permanent {
-		return "start its consumer, or remove the slot with " + slotname.RemovalCommand(slot)
+		return "start its consumer; only if that is gone for good, remove the slot with " + slotname.RemovalCommand(slot)
 	}
 	ofMember := slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot })
 	if ofMember || slices.Contains(e.clusterState.Status.RetainSlots, slot) {
 		return "start or repair the member that the slot belongs to"
 	}
-	return fmt.Sprintf("start its consumer, or run `SELECT pg_drop_replication_slot('%s')`", slot)
+	return fmt.Sprintf("start its consumer; only if that is gone for good, run `SELECT pg_drop_replication_slot('%s')` on %s", slot, member)
 }
 
 func (e *evaluation) checkArchiver(m Member) {

@@ -173,7 +173,8 @@ func (a *joinAttempt) checkUnique(reg *tokenRegistry) error {
 	}
 	for _, m := range a.cluster.Etcd {
 		if m.Peer == c.Address(EtcdPeer) && m.Name != "" {
-			return refusef("the address %s belongs to the member %s; to replace it, run pgregent member remove %[2]s first",
+			return refusef("the address %s belongs to the member %s; use another address, or, to replace that member, "+
+				"run pgregent member remove %[2]s first",
 				m.Peer, m.Name)
 		}
 	}
@@ -324,8 +325,8 @@ func (s *server) handleRenew(ctx context.Context, r *http.Request, ca *pki.Autho
 	advertised, _, _ := net.SplitHostPort(c.Etcd[i].Peer)
 	id.Hosts = slices.DeleteFunc(id.Hosts, func(host string) bool { return !isSameHost(host, advertised) })
 	if len(id.Hosts) == 0 {
-		return nil, refusef("the certificate of %s is not valid for its address %s; run pgregent member remove %[1]s, and join "+
-			"it again", id.Name, c.Etcd[i].Peer)
+		return nil, refusef("the certificate of %s is not valid for its address %s; restore its former address, or run "+
+			"pgregent member remove %[1]s and join it again", id.Name, c.Etcd[i].Peer)
 	}
 	cert, err := ca.Issue(id, current.PublicKey, c.CertificateLifetime)
 	return Credentials{Certificate: string(cert)}, err

@@ -197,7 +197,7 @@ func checkCluster(c cluster.Cluster, s protected.Settings) error {
 		if i := slices.IndexFunc(known, ownsSlot); i >= 0 {
 			name = known[i].Name
 		}
-		return refuse("member %s is down; every member must be checked, so start it or run `pgregent member remove %[1]s`", name)
+		return refuse("member %s is down and cannot be checked; start it; only if it is gone for good, run `pgregent member remove %[1]s`", name)
 	}
 	if s.Backups != nil && !s.Backups.ReadOnly {
 		return nil // The backups' own settings already take precedence.

@@ -111,6 +111,10 @@ func literal(n ast.Node) string {
 		if text, err := strconv.Unquote(n.Value); err == nil && n.Kind == token.STRING {
 			return formatVerb.ReplaceAllString(text, "…")
 		}
+	case *ast.CallExpr:
+		if f, ok := n.Fun.(*ast.SelectorExpr); ok && f.Sel.Name == "FormatMemberCommand" {
+			return "`pgregent " + literal(n.Args[0]) + " …`"
+		}
 	case *ast.BinaryExpr:
 		x, y := literal(n.X), literal(n.Y)
 		if n.Op == token.ADD && x+y != "" {

@@ -180,7 +180,7 @@ var (
 	RestoreStepFailed = define("restore_step_failed", warning)
 
 	// `pg_rewind`, or the base backup that took its place, failed.
-	// Remedy: Correct the error, or run `pgregent reinit`.
+	// Remedy: Correct the error. Only if you cannot, run `pgregent reinit`.
 	RewindFailed = define("rewind_failed", warning)
 
 	// Archiving fails.
@@ -415,7 +415,7 @@ var (
 	FullPageWritesOff = define("full_page_writes_off", warning)
 
 	// `default_transaction_read_only` is on for the primary.
-	// Remedy: Turn it off if that is not intended.
+	// Remedy: If that is not intended, run the printed command.
 	DefaultReadOnly = define("default_read_only", critical)
 
 	// The `config` key is not a JSON object or has invalid values. The last valid ones stay in effect.
@@ -812,7 +812,7 @@ var (
 // Findings about resources and security.
 var (
 	// A replication slot retains too much WAL.
-	// Remedy: Start its consumer, or drop the slot.
+	// Remedy: Start its consumer. Only if that is gone for good, drop the slot.
 	SlotRetainsWAL = define("slot_retains_wal", warning)
 
 	// A slot retains half of [`max_slot_wal_keep_size`](docs/reference/defaults.md#the-limit-on-wal-that-slots-retain),

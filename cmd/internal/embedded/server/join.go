@@ -135,8 +135,8 @@ func replaceWithLearner(ctx context.Context, c embedded.Config, client *embedded
 			}
 			log.Info("removed the previous member at this address", zap.String("member_id", fmt.Sprintf("%x", m.ID)))
 		case sameAddress || m.Name == c.Name:
-			return "", fmt.Errorf("the cluster already has the member %s at %s; remove it with pgregent member remove %[1]s",
-				m.Name, strings.Join(m.PeerURLs, ", "))
+			return "", fmt.Errorf("the cluster already has the member %s at %s; correct this member's name and address; "+
+				"only if the other is gone for good, run pgregent member remove %[1]s", m.Name, strings.Join(m.PeerURLs, ", "))
 		}
 	}
 	if err := addLearner(ctx, client, c.PeerURL()); err != nil {

@@ -83,7 +83,7 @@ func (w *World) describeFindings() string {
 
 // printedCommand matches the commands that the model can carry out. A placeholder such as NAME does not match.
 var printedCommand = regexp.MustCompile(`pgregent (?:failover --candidate ([a-z]\w*)(?: --force)?|` +
-	`reinit(?: demo)?(?: ([a-z]\w*))?(?: --force)?|resume|edit-config --force -s failsafe_mode=false)`)
+	`reinit(?: demo)? ([a-z]\w*)(?: --force)?|resume|edit-config --force -s failsafe_mode=false)`)
 
 // firstRemedy returns the first command in the remedies of the findings, and the scenario command with the same effect. Both
 // are empty if there is none.
@@ -97,9 +97,6 @@ func firstRemedy(findings []health.Finding) (printed, command string) {
 		case "failover":
 			return m[0], "failover " + m[1]
 		case "reinit":
-			if m[2] == "" { // The remedy says "for this member".
-				return m[0] + " " + f.Member, "reinit " + f.Member + " force"
-			}
 			return m[0], "reinit " + m[2] + " force"
 		case "resume":
 			return m[0], "pause off"

@@ -136,9 +136,9 @@ func (p prober) probeDatabase(ctx context.Context, db database, writable bool) (
 	case !db.Allowed:
 		r.Remedy = adviseSQLOnPrimary("ALTER DATABASE " + pgsql.QuoteIdent(db.Name) + " ALLOW_CONNECTIONS true")
 	case r.SQLState == undefinedDatabase:
-		r.Remedy = "restore the database's directory, or reinitialize this member from one that has it"
+		r.Remedy = "put the database's directory back; if it is lost, and the leader has it, run " + p.client.FormatMemberCommand("reinit")
 	case strings.HasPrefix(r.SQLState, internalErrorClass):
-		r.Remedy += "; if a file is damaged, reinitialize this member from a sound one"
+		r.Remedy += "; `pgregent check --deep` finds damaged files"
 	case r.SQLState == invalidAuthorization || r.SQLState == invalidPassword:
 		// pg_hba.conf has rejected the superuser, but may have other rules for applications.
 		r.Outcome = feature.ProbeUnknown

@@ -120,11 +120,12 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 	case r.missing == "":
 		return newResult(feature.ProbeWAL, "", nil, "")
 	}
-	remedy := "run " + p.client.FormatMemberCommand("reinit")
+	var switchover string
 	if !c.InRecovery {
-		remedy = "run `pgregent switchover --force`, then " + p.client.FormatMemberCommand("reinit")
+		switchover = "`pgregent switchover --force`, then "
 	}
-	return failedResult(feature.ProbeWAL, "", r.missing, remedy+"; never delete or move the files of a running server")
+	return failedResult(feature.ProbeWAL, "", r.missing,
+		"if the file was moved, move it back; otherwise run "+switchover+p.client.FormatMemberCommand("reinit"))
 }
 
 // checkSuspendedProcesses reports a process of the server that a signal or a debugger has suspended. A standby without
@@ -143,11 +144,11 @@ func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) feature.Prob
 	case len(suspended) == 0:
 		return newResult(feature.ProbeProcesses, "", nil, "")
 	}
-	var pids []string
+	var pids, names []string
 	for _, c := range suspended {
 		pids = append(pids, strconv.Itoa(c.PID))
+		names = append(names, fmt.Sprintf("process %d (%s)", c.PID, c.Title))
 	}
-	list := strings.Join(pids, " ")
-	return failedResult(feature.ProbeProcesses, "", "process "+list+" is suspended by a signal or a debugger",
-		"run `kill -CONT "+list+"` on this member, or detach the debugger")
+	return failedResult(feature.ProbeProcesses, "", "a signal or a debugger has suspended "+strings.Join(names, ", "),
+		"run `kill -CONT "+strings.Join(pids, " ")+"` on this member, or detach the debugger")
 }

@@ -38,7 +38,7 @@ func SourceLackedFileProblems(dir *datadir.Dir) []problem.Problem {
 		Code: problemcode.RelationFilesMissing,
 		Cause: "the leader that this member was rewound to lacks relation files, so their tables or indexes are damaged " +
 			"on both; this member's copies are preserved in " + path,
-		Remedy: "switch over to a member that has the files and reinitialize the others, or restore the relations; " +
+		Remedy: "restore the relations, or switch over to a member that has the files and reinitialize the others; " +
 			"then remove that directory",
 	}}
 }

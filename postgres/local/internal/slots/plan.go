@@ -88,7 +88,7 @@ func (v *slotPlanner) plan() []slotStep {
 		switch slot := v.existing[name]; {
 		case name == slotname.ConflictDetection && v.major >= 19:
 			if slot != nil && v.inRecovery { // Something other than pgregent has started the standby.
-				step.err = errors.New("it holds back vacuum, and cannot be dropped while PostgreSQL runs: restart this member with `pgregent restart`")
+				step.err = errors.New("it holds back vacuum, and cannot be dropped while PostgreSQL runs: restart PostgreSQL on this standby")
 			}
 		case !wanted:
 			step.action, step.reason = v.planUnwanted(slot)

@@ -107,12 +107,11 @@ func (v *Verifier) Problems(role postgres.Role) []problem.Problem {
 	if damage == "" {
 		return nil
 	}
-	reinit := fmt.Sprintf("`pgregent reinit %s %s --force --wait`", v.Scope, v.Name)
 	if role != postgres.RolePrimary {
 		return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of this member is damaged: " + damage,
-			Remedy: "unless the leader is damaged too, run " + reinit}}
+			Remedy: fmt.Sprintf("unless the leader is damaged too, run `pgregent reinit %s %s --force --wait`", v.Scope, v.Name)}}
 	}
 	return []problem.Problem{{Code: problemcode.DataDamaged, Cause: "the data of the primary is damaged: " + damage,
-		Remedy: fmt.Sprintf("run `pgregent switchover %s --force` and then %s; if no standby is sound, restore a backup",
-			v.Scope, reinit)}}
+		Remedy: fmt.Sprintf("if a standby is sound, run `pgregent switchover %s --force` and then `pgregent reinit %[1]s %s --force --wait`; "+
+			"otherwise restore a backup", v.Scope, v.Name)}}
 }
