@@ -3,6 +3,7 @@ package agent_test
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,10 +71,9 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return slices.Contains(expired, i.Key) })
 		statuses := []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())}}
 		remedies := forecast.Remedies(snap, statuses, false)
-		require.Len(t, remedies, 3)
-		require.ElementsMatch(t, []string{"bring " + l.name + " back online", "bring " + gone.name + " back online"}, remedies[:2])
-		require.Equal(t, "make sure that PostgreSQL is not running on "+l.name+", then set failsafe_mode to false "+
-			"(pgregent edit-config --force -s failsafe_mode=false)", remedies[2])
+		missing := strings.Join(slices.Sorted(slices.Values([]string{l.name, gone.name})), " and ")
+		require.Equal(t, []string{"bring " + missing + " back online", "only if " + missing + " cannot return and PostgreSQL is not " +
+			"running there, set failsafe_mode to false (pgregent edit-config --force -s failsafe_mode=false)"}, remedies)
 	})
 }
 

@@ -22,7 +22,7 @@ func TestExplain(t *testing.T) {
 	all := runCommand("explain", "--verbose")
 	for _, part := range []string{
 		"\n  Leader:         pg1\n",
-		"  Leader failure: pg2 would be promoted; the failover waits for the lease to expire",
+		"  Leader failure: pg2 would be promoted",
 		"\npg1 (leader, running)\n  If it fails:    pg2 is promoted, and",
 		"\npg2 (replica, streaming)\n  Lag:            1000 bytes\n  Candidate:      would be promoted",
 		"\nNo outages are recorded.\n",

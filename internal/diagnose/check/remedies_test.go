@@ -31,7 +31,7 @@ func TestSafeRemedyPrecedesForcedFailover(t *testing.T) {
 			delete(f.keys, "members/pg2")
 			f.Members = f.Members[2:]
 		}
-		require.Regexp(t, "^bring pg1 and pg2 back online; or force a failover to pg3", f.remedy(t, problemcode.NoLeader))
+		require.Regexp(t, "^bring pg1 and pg2 back online; or only if pg1 and pg2 cannot return .*force a failover to pg3", f.remedy(t, problemcode.NoLeader))
 	}
 }
 

@@ -69,11 +69,10 @@ func (w *simulation) recordDCSFailures() {
 // DCS and failsafe mode does not keep it running: it stops when its lease expires.
 func newSimulationWithDCSFailures(snap dcs.Snapshot, statuses []api.PollResult, lost []string) *simulation {
 	w := newSimulation(snap, statuses, lost)
-	i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == w.beforeFailure.Leader.Name })
-	if i < 0 || w.dcsDown || w.survivors[i].dcsFailureReason == "" || w.policyConfig.Dynamic.Pause {
+	leader := w.survivor(w.beforeFailure.Leader.Name)
+	if leader == nil || w.dcsDown || leader.dcsFailureReason == "" || w.policyConfig.Dynamic.Pause {
 		return w
 	}
-	leader := w.survivors[i]
 	if w.hasEnoughGrants(leader) { // hasEnoughGrants advances the leader's lease, so w cannot be reused.
 		return newSimulation(snap, statuses, lost)
 	}
@@ -81,18 +80,4 @@ func newSimulationWithDCSFailures(snap dcs.Snapshot, statuses []api.PollResult, 
 	w.failedMembers = lost
 	w.voteOnlyMembers = append(w.voteOnlyMembers, leader.Member)
 	return w
-}
-
-// withoutDCSFailures returns the statuses that the members would report if they could use the DCS.
-func withoutDCSFailures(statuses []api.PollResult) []api.PollResult {
-	statuses = slices.Clone(statuses)
-	for i, a := range statuses {
-		if a.Status.Pgregent != nil {
-			own := *a.Status.Pgregent
-			own.DCSReadError = ""
-			own.DCSWriteError = ""
-			statuses[i].Status.Pgregent = &own
-		}
-	}
-	return statuses
 }

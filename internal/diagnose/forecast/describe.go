@@ -58,7 +58,7 @@ func describeDurability(c cluster.Cluster) string {
 
 const msgNoFailoverWithoutDCS = "no failover while the DCS is unreachable"
 
-// describeFailover describes which member replaces the leader if its machine fails, and what the failover waits for.
+// describeFailover describes which member replaces the leader if its machine fails, or why none does.
 func (s *clusterView) describeFailover() string {
 	f := s.leaderLossForecast
 	switch {
@@ -75,14 +75,7 @@ func (s *clusterView) describeFailover() string {
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
 	}
-	promotion := f.DescribeLeader() + " would be promoted" + f.DescribeReplay()
-	switch {
-	case s.successor.canSkipLeaseExpiry && s.simulation.endedAt >= s.Config.TTL:
-		return promotion + "; the failover waits for the keys of unreachable members to expire"
-	case s.successor.canSkipLeaseExpiry:
-		return promotion + "; the failover does not wait for the lease to expire"
-	}
-	return promotion + "; the failover waits for the lease to expire, because " + s.simulation.whyFailoverAwaitsLeaseExpiry()
+	return f.DescribeLeader() + " would be promoted" + f.DescribeReplay()
 }
 
 // describePendingPromotion names the member that a forecast expects to replace a leader that has already failed.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
@@ -22,30 +21,20 @@ const (
 	GrantsSuspendedRemedy = "replace Patroni with pgregent on the remaining members"
 )
 
-// disconnectTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
-const disconnectTime = 400 * time.Millisecond
-
-// revocationTime returns the time from the leader's failure until the standbys have disconnected from it.
-func (w *simulation) revocationTime() time.Duration {
-	return w.policyConfig.Dynamic.LeaderSilenceTolerance + disconnectTime
-}
-
 // revokeLeaseEarly simulates an early failover: enough synchronous standbys disconnect from the failed leader that its
-// lease can be acquired before it expires (rule R15).
+// lease can be acquired before it expires, and without failsafe votes (rule R15).
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
-	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
-	if s.lease.SetHolderRevoked(false); v.Now < w.revocationTime() || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni ||
-		slices.ContainsFunc(w.survivors, lost) {
+	s.lease.SetHolderRevoked(false)
+	holderRemains := w.survivor(v.Lease.Holder) != nil
+	if holderRemains || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni || w.isIsolated(*v) {
 		return
 	}
-	if w.isIsolated(*v) {
-		return
-	}
-	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
+	v.Lease.HolderUnreachableFor = w.policyConfig.Dynamic.LeaderSilenceTolerance + v.Now
+	v.Server.Disconnected = v.Server.Responsive
 	for i := range v.Peers {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
-	if s.canSkipLeaseExpiry = policy.LeaseRevokedBySyncStandbys(*v, w.policyConfig); s.canSkipLeaseExpiry {
+	if policy.LeaseRevokedBySyncStandbys(*v, w.policyConfig) {
 		s.lease.SetHolderRevoked(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
@@ -78,26 +67,6 @@ func (w *simulation) isIsolated(v policy.View) bool {
 	return policy.IsIsolated(v, w.policyConfig)
 }
 
-// whyFailoverAwaitsLeaseExpiry explains why a failed leader is replaced only after its lease has expired.
-func (w *simulation) whyFailoverAwaitsLeaseExpiry() string {
-	leader, _ := w.beforeFailure.Member(w.beforeFailure.Leader.Name)
-	eligibleCount, key := 0, w.beforeFailure.Sync
-	for _, s := range w.survivors {
-		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
-			eligibleCount++
-		}
-	}
-	switch why := policy.WhyNoEarlyFailover(key, w.policyConfig, leader.Name); {
-	case why.Applies():
-		return why.String()
-	case !w.commitsWaitForStandbys() || leader.AsyncCommit:
-		return "the synchronous_commit setting does not wait for standbys"
-	case leader.Pgregent == "":
-		return "the leader runs Patroni"
-	}
-	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, eligibleCount)
-}
-
 // leaderSurvivingDCSOutage returns the member that is still the leader during a DCS outage after its lease would have
 // expired, or nil.
 func (w *simulation) leaderSurvivingDCSOutage() *simMember {
@@ -112,6 +81,10 @@ func (w *simulation) leaderSurvivingDCSOutage() *simMember {
 // hasEnoughGrants reports whether the remaining members give a leader enough failsafe grants to keep serving during a
 // DCS outage (rule R12).
 func (w *simulation) hasEnoughGrants(s *simMember) bool {
+	// Grants only extend an open epoch. The DCS still names a leader that has been fenced since it last read the DCS.
+	if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" && own.LeaseLeft == 0 && !own.Writable {
+		return false
+	}
 	// Replay the leader's last successful renewal, which the simulated lease has not seen.
 	step, err := s.lease.Renew(0, s.session, w.policyConfig.Dynamic.TTL, nil)
 	if err != nil {
@@ -159,7 +132,7 @@ func (w *simulation) describeMissingGrants() string {
 	case len(required) > 0 && len(l.Members)-len(missing) >= l.GrantQuorum():
 		return "without the DCS, the leader needs a grant from every member that may run Patroni; missing: " +
 			strings.Join(required, ", ")
-	case len(missing) == 0:
+	case len(l.Members)-len(missing) >= l.GrantQuorum():
 		return "the leader cannot continue without the DCS"
 	}
 	return fmt.Sprintf("without the DCS, the leader needs %s from %s (including its own) but gets only %d; missing: %s",
@@ -171,7 +144,7 @@ func (w *simulation) describeMissingGrants() string {
 // every member.
 func (w *simulation) patroniLeaderSurvivesDCSOutage() bool {
 	for name := range w.beforeFailure.Failsafe.Members {
-		if !slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name }) {
+		if w.survivor(name) == nil {
 			return false
 		}
 	}

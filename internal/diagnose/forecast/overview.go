@@ -31,7 +31,6 @@ type clusterView struct {
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
 	leaderLossForecast health.Forecast
-	simulation         *simulation
 	successor          *simMember
 	candidates         map[string]policy.Candidate
 }
@@ -69,8 +68,9 @@ func (s *clusterView) forecastLossOf(members ...string) (f health.Forecast, w *s
 }
 
 func (s *clusterView) buildOverview(scope string, history History, now time.Time) overview.Overview {
-	s.leaderLossForecast, s.simulation, s.successor = s.forecastLossOf(s.Leader.Name)
-	s.candidates = s.simulation.evaluateCandidates()
+	var w *simulation
+	s.leaderLossForecast, w, s.successor = s.forecastLossOf(s.Leader.Name)
+	s.candidates = w.evaluateCandidates()
 	o := overview.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), FailoverForecast: s.describeFailover(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Cluster, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),

@@ -1,19 +1,22 @@
 package forecast
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // Remedies returns alternative operator actions for a cluster that cannot elect a leader now, or whose commits block now.
-// It returns nil if writes continue or resume without an operator, or if no remedy is known. snap and statuses are as for
-// WhatIf. dcsDown reports that the DCS is unreachable, and that snap is its last known content.
+// They follow from the obstacle, and those that can lose commits come last. It returns nil if writes continue or resume
+// without an operator, or if no remedy is known. snap and statuses are as for WhatIf. dcsDown reports that the DCS is
+// unreachable, and that snap is its last known content.
 func Remedies(snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool) (all []string) {
 	var lost []string
 	if dcsDown {
@@ -29,91 +32,110 @@ func Remedies(snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool) (all [
 	switch {
 	case f.Leader != "":
 		return append(all, w.predictCommitStall(f.Leader).remedies...)
+	case w.lostMajorityReason != "":
+		return append(all, w.lostMajorityRemedies()...)
+	case w.dcsFailureReason != "":
+		return append(all, remedyRepairDCS)
+	case w.dcsDown:
+		return append(all, remedyRestoreDCS)
 	case w.winner != nil && w.winner.isRunning(): // It acquires the lease, but its promotion is expected to fail.
 		return append(all, w.promotionObstacle(w.winner).Remedy)
+	case w.winner != nil:
+		return append(all, repairMemberRemedy(w.winner.Member))
 	}
-	return append(all, w.electionRemedies(snap, statuses)...)
+	return append(all, w.electionRemedies()...)
 }
 
 // restoreMemberRemedy is the remedy for a failed member.
 func restoreMemberRemedy(member string) string { return "bring " + member + " back online" }
 
-// electionRemedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation,
-// except for the return of unreachable members, whose state is unknown.
-func (w *simulation) electionRemedies(snap dcs.Snapshot, statuses []api.PollResult) (all []string) {
-	if w.lostMajorityReason != "" {
-		return w.lostMajorityRemedies()
-	}
-	// While no member can be elected, the agents leave a stopped or crashed server down, and start it once they have the
-	// lease. That is not a fault, and such a member may have the most WAL.
-	electionBlocked := w.winner == nil && w.beforeFailure.Leader.Name == ""
-	canServe := func(s *simMember) bool {
-		isDown := s.Status.State == cluster.StateStopped || s.Status.State == cluster.StateCrashed
-		return s.isRunning() || electionBlocked && isDown
-	}
-	try := func(text string, change func(*simulation)) (helps bool) {
-		other := newSimulationWithDCSFailures(snap, statuses, nil)
-		change(other)
-		if next := other.run(); next != nil && canServe(next) {
-			all, helps = append(all, text), true
-		}
-		return helps
-	}
-	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.dcsFailureReason != "" }) {
-		if next := newSimulation(snap, withoutDCSFailures(statuses), w.failedMembers).run(); next != nil && next.isRunning() {
-			all = append(all, remedyRepairDCS)
-		}
-	}
-	if w.dcsFailureReason != "" {
-		return all
-	}
-	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
-		statuses = withoutDCSFailures(statuses)
-		try(remedyRestoreDCS, func(*simulation) {})
-		return all
-	}
-	resumed := func(o *simulation) { o.policyConfig.Dynamic.Pause = false }
-	andResume := ""
-	if w.policyConfig.Dynamic.Pause { // Nothing is started while the cluster is paused.
-		try("resume the cluster (pgregent resume)", resumed)
-		andResume = " and resume the cluster"
-	}
-	item, _ := snap.Item(lease.KeyLease)
-	last, _ := lease.ParseRecord(item.Value)
-	for _, name := range last.Members { // A member whose key has expired still has a vote.
-		if _, known := w.beforeFailure.Member(name); !known {
-			try(restoreMemberRemedy(name)+andResume, func(o *simulation) { resumed(o); o.voteOnlyMembers = append(o.voteOnlyMembers, name) })
-		}
-	}
-	if missing := w.unreachableMembersWithLatestCommits(last.Holder); len(all) == 0 && len(missing) > 0 {
-		all = append(all, restoreMemberRemedy(strings.Join(missing, " and "))+andResume)
-	}
-	turnFailsafeOff := "make sure that PostgreSQL is not running on " + last.Holder + ", then set failsafe_mode to false " +
-		"(pgregent edit-config --force -s failsafe_mode=false)"
-	withoutFailsafe := func(o *simulation) {
-		o.policyConfig.Dynamic.FailsafeMode = false
-		for _, s := range o.survivors {
-			s.lease.SetFailsafe(false, 0)
-		}
-	}
-	mayLackVotes := w.policyConfig.Dynamic.FailsafeMode && !try(turnFailsafeOff, withoutFailsafe)
-	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, statuses...); p.Code != "" { // A failover would be refused.
+// repairMemberRemedy is the remedy for a member that responds but cannot serve.
+func repairMemberRemedy(member string) string {
+	return "repair " + member + "; its findings and its PostgreSQL log show what is wrong"
+}
+
+// electionRemedies returns the operator actions for a cluster in which no member can acquire the lease.
+func (w *simulation) electionRemedies() (all []string) {
+	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, w.statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
-	mostWALFirst := slices.Clone(w.survivors)
-	slices.SortStableFunc(mostWALFirst, func(a, b *simMember) int { return b.peer.End.Compare(a.peer.End) })
-	for _, s := range mostWALFirst {
-		tryForcing := func(firstStep string, prepare func(*simulation)) bool {
-			return try(firstStep+"force a failover to "+s.Member+", which discards any WAL that it has not received "+
-				"(pgregent failover --candidate "+s.Member+" --force)", func(o *simulation) {
-				prepare(o)
-				o.failoverRequest = cluster.Failover{Candidate: s.Member}
-			})
-		}
-		// A forced failover needs the votes too. A member with less WAL must not come first only because it can get them.
-		if !tryForcing("", func(*simulation) {}) && mayLackVotes {
-			tryForcing(turnFailsafeOff+", and ", withoutFailsafe)
+	item, _ := w.snap.Item(lease.KeyLease)
+	last, _ := lease.ParseRecord(item.Value)
+	// These members may have the latest commits, or have votes that a candidate lacks.
+	needed := append([]string{last.Holder, w.beforeFailure.Sync.Leader}, w.beforeFailure.Sync.Standbys...)
+	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.lacksVotes }) {
+		needed = append(needed, last.Members...)
+	}
+	missing := strings.Join(w.unreachableAmong(needed), " and ")
+	// A lease that was renewed during a pause does not expire, so resuming the cluster does not suffice without its holder.
+	awaitsHolder := last.Paused && last.State == lease.StateHeld && len(w.unreachableAmong([]string{last.Holder})) > 0
+	switch isPaused := w.policyConfig.Dynamic.Pause; {
+	case isPaused && awaitsHolder:
+		all = append(all, restoreMemberRemedy(missing)+" and resume the cluster")
+	case isPaused:
+		return []string{"resume the cluster (pgregent resume)"}
+	case missing != "":
+		all = append(all, restoreMemberRemedy(missing))
+	}
+	// A member that responds may have commits that a forced failover would discard, and can be repaired instead.
+	for _, a := range w.statuses {
+		switch s := w.survivor(a.Member); {
+		case a.Err != nil || !slices.Contains(needed, a.Member):
+		case s == nil || s.dcsFailureReason != "":
+			return append(all, remedyRepairDCS)
+		case s.peer.End.LSN == 0 && s.Status.Role != cluster.RoleUninitialized:
+			return append(all, repairMemberRemedy(a.Member))
 		}
 	}
+	if remedy := w.takeoverRemedy(missing); remedy != "" {
+		all = append(all, remedy)
+	}
 	return all
+}
+
+// takeoverRemedy returns how the member with the most WAL can become the leader without the missing members, or "". It
+// names no other member, because that would discard WAL without need.
+func (w *simulation) takeoverRemedy(missing string) string {
+	if len(w.survivors) == 0 {
+		return ""
+	}
+	best := slices.MaxFunc(w.survivors, func(a, b *simMember) int {
+		return cmp.Or(a.peer.End.Compare(b.peer.End), policy.CompareTrueLast(a.canBeForced(), b.canBeForced()))
+	})
+	switch {
+	case best.dcsFailureReason != "":
+		return remedyRepairDCS
+	case !best.canBeForced():
+		return repairMemberRemedy(best.Member)
+	case best.lacksVotes && missing == "": // The members that respond vote once their grants have expired.
+		return ""
+	}
+	var steps []string
+	if best.lacksVotes { // A forced failover needs the votes too.
+		steps = append(steps, "set failsafe_mode to false (pgregent edit-config --force -s failsafe_mode=false)")
+	}
+	if best.lastDecision.Obstacle != policy.ObstacleVotes {
+		steps = append(steps, "force a failover to "+best.Member+", which discards any WAL that it has not received "+
+			"(pgregent failover --candidate "+best.Member+" --force)")
+	}
+	if missing == "" {
+		return strings.Join(steps, ", and ")
+	}
+	return "only if " + missing + " cannot return and PostgreSQL is not running there, " + strings.Join(steps, ", and ")
+}
+
+// canBeForced reports whether the member could be promoted on an operator's request.
+func (s *simMember) canBeForced() bool {
+	isUnfit := s.peer.Ineligible && (s.Status.Pgregent == nil || !s.Status.Pgregent.LastResort)
+	return s.peer.End.LSN != 0 && !isUnfit && s.dcsFailureReason == ""
+}
+
+// unreachableAmong returns those of the named members that have not responded, sorted.
+func (w *simulation) unreachableAmong(names []string) []string {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		responds := func(a api.PollResult) bool { return a.Err == nil && strings.EqualFold(a.Member, name) }
+		return name == "" || name == "*" || slices.ContainsFunc(w.statuses, responds)
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
 }

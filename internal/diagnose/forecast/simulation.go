@@ -26,7 +26,6 @@ type simulation struct {
 	policyConfig    policy.Config
 	statuses        []api.PollResult
 	failedMembers   []string
-	failoverRequest cluster.Failover
 	survivors       []*simMember
 	voteOnlyMembers []string      // members whose agents give failsafe votes but that are no candidates
 	dcsDown         bool          // the DCS has failed too
@@ -48,12 +47,11 @@ type simulation struct {
 // simMember is a remaining member, with its own view of the lease.
 type simMember struct {
 	api.PollResult
-	peer               policy.Peer // the member as the other members see it
-	lease              *lease.Lease
-	session            string
-	lastDecision       policy.Decision // its latest decision
-	lastLease          policy.Lease    // the lease as seen in that decision
-	canSkipLeaseExpiry bool            // the member need not wait for the failed leader's lease to expire
+	peer         policy.Peer // the member as the other members see it
+	lease        *lease.Lease
+	session      string
+	lastDecision policy.Decision // its latest decision
+	lacksVotes   bool            // the lease had expired by that decision, but the member had too few failsafe votes
 
 	dcsFailureReason string // why the member can neither renew nor acquire the lease; empty if it can
 }
@@ -68,9 +66,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 			w.survivors = append(w.survivors, w.newMember(a, m, snap))
 		}
 	}
-	isPresent := func(name string) bool {
-		return slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == name })
-	}
+	isPresent := func(name string) bool { return w.survivor(name) != nil }
 	w.snap.Items = slices.DeleteFunc(slices.Clone(snap.Items), func(i dcs.Item) bool {
 		name, member := strings.CutPrefix(i.Key, cluster.MembersPrefix)
 		return member && !isPresent(name) || i.Key == cluster.KeyLeader && !isPresent(string(i.Value))
@@ -145,30 +141,26 @@ func (w *simulation) run() *simMember {
 	for _, s := range w.survivors {
 		longestGrant = max(longestGrant, s.grantRemaining(0))
 	}
-	end += longestGrant * 101 / 100 // The steps below grow with end.
-	step := max(end/500, 50*time.Millisecond)
-	var lastDeadline, deadline time.Duration
-	for at := time.Duration(0); at <= end; at += step {
+	end += longestGrant * 101 / 100
+	for step := range time.Duration(simulationSteps + 1) {
+		w.endedAt = end * step / simulationSteps
 		for _, s := range w.survivors {
-			if w.becomesLeader(s, at) {
-				w.endedAt = at
+			if w.becomesLeader(s, w.endedAt) {
 				return s
 			}
 		}
-		if at >= deadline {
-			lastDeadline = at
-		}
-		deadline = w.nextExpiry(at, end)
-		skipTo := deadline
-		if slices.ContainsFunc(w.survivors, (*simMember).mayAcquireBeforeNextExpiry) {
-			// Only the policy knows how long a member defers to another. Growing steps keep a forecast without a
-			// winner cheap.
-			skipTo = min(deadline, at+(at-lastDeadline)/2)
-		}
-		// The last step always runs, because its decisions are reported.
-		at = max(at, skipTo.Truncate(step)-step)
 	}
-	w.endedAt = end
+	return nil
+}
+
+// simulationSteps is how often run advances the time. A forecast needs only the order of the members' waits, not their length.
+const simulationSteps = 16
+
+// survivor returns the remaining member with the given name, or nil.
+func (w *simulation) survivor(name string) *simMember {
+	if i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == name }); i >= 0 {
+		return w.survivors[i]
+	}
 	return nil
 }
 
@@ -182,10 +174,10 @@ func (w *simulation) becomesLeader(s *simMember, at time.Duration) bool {
 	}
 	v := w.memberView(s, at)
 	s.lastDecision = policy.Decide(v, w.policyConfig)
-	s.lastLease = v.Lease
+	s.lacksVotes = v.Lease.NeedVotes
 	for _, a := range s.lastDecision.Actions {
 		if send, ok := a.(policy.SendWAL); ok { // Only a member that has survived can be the recipient.
-			to := &w.survivors[slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == send.Member })].peer
+			to := &w.survivor(send.Member).peer
 			to.End, to.History, to.Promotions = s.peer.End, s.peer.History, s.peer.Promotions
 		}
 	}
@@ -207,8 +199,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	if at < w.policyConfig.Dynamic.TTL {
 		c = w.beforeFailure
 	}
-	c.Failover, c.Config.Dynamic = w.failoverRequest, w.policyConfig.Dynamic
-	s.lease.SetPausedRecordExpires(w.failoverRequest.Candidate == s.Member)
+	c.Failover = cluster.Failover{}
 	v := policy.View{Now: at, Planned: planned.Operations{}, Store: policy.DCSState{Known: true}, Cluster: c, Failsafe: w.failsafeView(s, at),
 		Lease: api.LeaseView(s.lease, s.session, at, !c.Initialize.Present), Server: s.serverView(w.beforeFailure.Leader.Name),
 		Self: policy.Self{Name: s.Member, Site: s.peer.Site, Session: s.session, Tags: s.peer.Tags,
@@ -232,8 +223,8 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
-		if i := slices.IndexFunc(w.survivors, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 && w.canReachEachOther(s.Member, m.Name) {
-			p = w.survivors[i].peer
+		if o := w.survivor(m.Name); o != nil && w.canReachEachOther(s.Member, m.Name) {
+			p = o.peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
 		}
 		if m.Name != s.Member {
@@ -328,8 +319,7 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 		outage := *w
 		outage.dcsFailureReason = ""
 		return w.dcsFailureReason + "; " + outage.whyNoLeader(nil)
-	case w.dcsDown && !w.policyConfig.Dynamic.FailsafeMode &&
-		slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Member == w.beforeFailure.Leader.Name }):
+	case w.dcsDown && !w.policyConfig.Dynamic.FailsafeMode && w.survivor(w.beforeFailure.Leader.Name) != nil:
 		return "failsafe_mode is off, so the leader is demoted when it cannot renew its lease in the DCS"
 	case w.dcsDown:
 		return w.describeMissingGrants()

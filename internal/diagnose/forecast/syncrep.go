@@ -53,19 +53,6 @@ func (w *simulation) subscriptions() (found []feature.Subscription) {
 	return found
 }
 
-// unreachableMembersWithLatestCommits returns the sorted names of the members that may have the latest commits and are
-// already unreachable. These are the last lease holder and the members of the sync key.
-func (w *simulation) unreachableMembersWithLatestCommits(lastHolder string) []string {
-	key := w.beforeFailure.Sync
-	names := append([]string{lastHolder, key.Leader}, key.Standbys...)
-	names = slices.DeleteFunc(names, func(name string) bool {
-		responds := func(a api.PollResult) bool { return a.Err == nil && strings.EqualFold(a.Member, name) }
-		return name == "" || name == "*" || slices.ContainsFunc(w.statuses, responds)
-	})
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
 // commitsWaitForStandbys reports whether commits wait for synchronous standbys.
 func (w *simulation) commitsWaitForStandbys() bool {
 	parameters, _ := w.policyConfig.Dynamic.PostgreSQL["parameters"].(map[string]any)
@@ -116,6 +103,9 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{heldStandbys: held, blockedReason: fmt.Sprintf(
 			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
+		if missing := w.unreachableAmong(sync.Standbys); len(missing) > 0 {
+			h.remedies = append(h.remedies, restoreMemberRemedy(strings.Join(missing, " and ")))
+		}
 		if w.refusesStandbyConnection(leader) {
 			h.remedies = append(h.remedies, "repair the replication connections to "+leader+", which `pgregent check` reports")
 		}

@@ -43,11 +43,11 @@ func (w *simulation) recordLostDCSVoters(voters cluster.DCSVoters) {
 // hangs. DCSVoters.Unreachable is not sufficient: the raft leader needs several seconds to notice that a voter's log
 // lags, and cannot publish anything without a majority.
 func (w *simulation) reportsFailedEtcd(name string) bool {
-	i := slices.IndexFunc(w.survivors, func(s *simMember) bool { return s.Member == name })
-	if i < 0 || w.survivors[i].Status.Pgregent == nil {
+	s := w.survivor(name)
+	if s == nil || s.Status.Pgregent == nil {
 		return false
 	}
-	return slices.ContainsFunc(w.survivors[i].Status.Pgregent.ProblemDetails, func(p problem.Problem) bool {
+	return slices.ContainsFunc(s.Status.Pgregent.ProblemDetails, func(p problem.Problem) bool {
 		diskHangs := p.Code == problemcode.DiskFailed && p.Subject == cluster.EtcdDiskSubject
 		return diskHangs || p.Code == problemcode.EmbeddedEtcdDown
 	})

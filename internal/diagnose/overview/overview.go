@@ -35,7 +35,7 @@ type Overview struct {
 	Verdict *api.Verdict `json:"verdict,omitempty"`
 
 	Commits          string `json:"commits"`           // the current durability guarantee
-	FailoverForecast string `json:"failover_forecast"` // the successor if the leader's host fails, and what the failover waits for
+	FailoverForecast string `json:"failover_forecast"` // the successor if the leader's host fails, or why there is none
 	Archive          string `json:"archive"`
 	Failsafe         string `json:"failsafe"`
 	Scheduled        string `json:"scheduled,omitempty"` // the scheduled switchover

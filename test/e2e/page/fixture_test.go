@@ -100,7 +100,7 @@ func healthy() overview.Overview {
 	o := overview.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
 		Summary:          fra1 + " is the leader and accepts writes; 2 of 2 replicas can be promoted",
 		Commits:          "each commit survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
-		FailoverForecast: fra2 + " would be promoted; the failover does not wait for the lease to expire",
+		FailoverForecast: fra2 + " would be promoted",
 		Archive:          "nothing is pending before 2B/5C000000, and no gap is known; its contents were not checked",
 		Failsafe:         "on: during a DCS outage, the leader needs 2 grants from " + fra1 + ", " + fra2 + ", " + ams1,
 		Members: []overview.MemberOverview{member(fra1, "10.0.1.11:5432", "leader", 0),

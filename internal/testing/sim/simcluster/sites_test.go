@@ -66,12 +66,13 @@ func TestLostSiteAtRandom(t *testing.T) {
 			t.Logf("%s; lose %s (isolate: %v)\nforecast: %+v", s.setup, site, isolate, f)
 
 			require.Equal(t, commitsSucceed && !f.CommitsSurvive, w.strandsCommit(site), w.Status())
+			limit := maxOutage(w, f.Forecast)
 			s.do(t, play, w.siteFault(site, isolate))
 			leader, first, writes := w.writesAt(60*time.Second, func(n *Node) bool { return n.site != site })
 			require.Empty(t, w.Violations())
 			require.Equal(t, f.Leader, leader, w.Status())
 			require.Equal(t, f.Writes, writes, w.Status())
-			require.LessOrEqual(t, first, maxOutage(w, f.Forecast))
+			require.LessOrEqual(t, first, limit)
 			require.Equal(t, f.Writes && f.CommitsSurvive, f.Advice() == "")
 			outcomes[fmt.Sprintf("writes %v, commits survive %v", f.Writes, f.CommitsSurvive)]++
 		})

@@ -1,10 +1,12 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -182,52 +185,64 @@ func (w *World) writesAt(within time.Duration, counts func(*Node) bool) (leader 
 	return leader, first, w.now-lastWrite < within/4
 }
 
-// maxOutage returns a limit for the time from a failure to the next acknowledged commit. f is the forecast for that failure.
+// maxOutage returns the protocol's limit for the time from a failure to the next acknowledged commit. f is the forecast
+// for that failure, which must not have happened yet.
 func maxOutage(w *World, f health.Forecast) time.Duration {
 	if !f.Interrupted {
 		return 100 * time.Millisecond
 	}
-	// The lease or the failed standby's key expires, and the leader then waits one loop_wait for another standby.
-	config := cluster.FromSnapshot(w.store.snapshot()).Config
-	return config.TTL + config.LoopWait + 2*time.Second
+	const work = time.Second // for the election, the promotion and the change of the synchronous standbys
+	c := cluster.FromSnapshot(w.store.snapshot())
+	if f.Leader == c.Leader.Name { // Commits wait one loop_wait for another standby (I6).
+		return c.Config.LoopWait + work
+	}
+	// The lease expires a ttl after its last renewal (R4b). So does the key of a failed standby, until which a candidate
+	// that reaches no other member may consider itself isolated, and a new leader may wait for that standby.
+	limit := c.Config.TTL + work
+	others := slices.DeleteFunc(slices.Clone(c.Members), func(m cluster.Member) bool { return m.Name == c.Leader.Name })
+	losesStandby := slices.ContainsFunc(others, func(m cluster.Member) bool {
+		return slices.Contains(f.Lost, m.Name) || !w.Node(m.Name).AgentRunning()
+	})
+	isEarly := !policy.WhyNoEarlyFailover(c.Sync, policy.Config{Dynamic: c.Config.Dynamic}, c.Leader.Name).Applies()
+	if isEarly && !losesStandby && len(c.Sync.Standbys) > 0 { // R15
+		limit = c.Config.LeaderSilenceTolerance + work
+	}
+	if f.Unreplicated { // I6
+		limit += c.Config.LoopWait
+	}
+	return limit
 }
 
 // remedy translates one of the remedies into scenario commands.
 func remedy(advice string) string {
-	requester, offline := strings.CutSuffix(strings.TrimSuffix(advice, " and resume the cluster"), " back online")
-	to, failover := strings.CutPrefix(advice, "force a failover to ")
-	switch {
-	case advice == "restore the DCS":
-		return "heal"
-	case offline:
-		return "pause off; restart " + strings.ReplaceAll(strings.TrimPrefix(requester, "bring "), " and ", " ")
-	case failover:
-		to, _, _ = strings.Cut(to, ",")
-		return "failover " + to
-	case strings.Contains(advice, "set failsafe_mode to false"):
-		return "failsafe off"
-	case strings.HasPrefix(advice, "set synchronous_mode_strict to false"):
-		return "set synchronous_mode_strict=false"
-	case strings.HasPrefix(advice, "set synchronous_cross_site to "):
-		return strings.Replace(advice, " to ", "=", 1)
-	case strings.HasPrefix(advice, "resume the cluster"):
-		return "pause off"
+	var commands []string
+	for _, r := range []struct{ pattern, command string }{
+		{`^restore the DCS$`, "heal"},
+		{`resume the cluster`, "pause off"},
+		{`^bring (.*) back online`, "restart $1"},
+		{`^repair (\w+);`, "repair $1"},
+		{`set failsafe_mode to false`, "failsafe off"},
+		{`force a failover to (\w+),`, "failover $1"},
+		{`^set (synchronous_\w+) to (\w+)`, "set $1=$2"},
+	} {
+		pattern := regexp.MustCompile(r.pattern)
+		if match := pattern.FindString(advice); match != "" {
+			commands = append(commands, strings.ReplaceAll(pattern.ReplaceAllString(match, r.command), " and ", " "))
+		}
 	}
-	return advice // not a valid command
+	return cmp.Or(strings.Join(commands, "; "), advice) // The advice itself is not a valid command.
 }
 
 // TestWhatIf makes members fail, and compares the result with the earlier forecast. If writes do not resume, it tries
 // each remedy.
 func TestWhatIf(t *testing.T) {
-	// A standby cluster needs no remedy. In the other situations the search finds none, and check gives general advice.
-	withoutRemedy := []string{"standby cluster", "its server is down", "failsafe, the DCS again, with a member that may run Patroni"}
 	for _, s := range situations() {
 		t.Run(s.name, func(t *testing.T) {
 			play := s.begin(t)
 			w, lost := play.World(), strings.Fields(s.lost)
 			f := forecastOf(t, w, lost)
 			t.Logf("%+v", f)
-			snapshot := w.store.snapshot()
+			snapshot, limit := w.store.snapshot(), maxOutage(w, f)
 			s.lose(t, play)
 			leader, first, writes := w.writes(60 * time.Second)
 			t.Logf("actual: leader %q, first write after %v, writes continue: %v", leader, first, writes)
@@ -236,10 +251,7 @@ func TestWhatIf(t *testing.T) {
 			require.Empty(t, w.Violations())
 			if writes {
 				require.Empty(t, f.Why)
-				require.LessOrEqual(t, first, maxOutage(w, f))
-				if strings.Contains(s.setup, "early=on") && len(lost) == 1 && !f.Unreplicated {
-					require.LessOrEqual(t, first, 1600*time.Millisecond, "an early failover does not wait for the lease")
-				}
+				require.LessOrEqual(t, first, limit)
 				return
 			}
 			require.NotEmpty(t, f.Why)
@@ -249,8 +261,12 @@ func TestWhatIf(t *testing.T) {
 			}
 			remedies := forecast.Remedies(snapshot, w.statuses(), dcsDown)
 			t.Logf("remedies: %q", remedies)
-			require.Equal(t, slices.Contains(withoutRemedy, s.name), len(remedies) == 0)
-			for _, advice := range remedies {
+			require.Equal(t, s.name == "standby cluster", len(remedies) == 0, "only a standby cluster needs no remedy")
+			for i, advice := range remedies {
+				if isDangerous := strings.Contains(advice, "--force"); isDangerous {
+					require.Positive(t, i, "a harmless remedy comes first")
+					require.Regexp(t, "^only if ", advice)
+				}
 				play := s.begin(t)
 				s.lose(t, play)
 				s.do(t, play, "run 60s; "+remedy(advice))
@@ -267,10 +283,11 @@ func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
 	play := s.begin(t)
 	f := forecastOf(t, play.World(), []string{"a"})
 	require.Equal(t, "b", f.Leader, f.Why)
+	limit := maxOutage(play.World(), f)
 	s.lose(t, play)
 	leader, first, _ := play.World().writes(20 * time.Second)
 	require.Equal(t, "b", leader)
-	require.LessOrEqual(t, first, maxOutage(play.World(), f))
+	require.LessOrEqual(t, first, limit)
 }
 
 // After a power failure, PostgreSQL runs only on the members that were rolled back. The advice must still name the
@@ -368,9 +385,10 @@ func TestWhatIfAtRandom(t *testing.T) {
 			continue // it is already down
 		}
 		f := forecastOf(t, w, lost)
+		limit := maxOutage(w, f)
 		s.lose(t, play)
 		leader, first, writes := w.writes(60 * time.Second)
-		if leader != f.Leader || writes != f.Writes || first > maxOutage(w, f) {
+		if leader != f.Leader || writes != f.Writes || first > limit {
 			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nactual: leader %q, first write after %v, writes continue: %v\n%s",
 				seed, s.setup, s.lost, f, leader, first, writes, w.Status())
 		}
