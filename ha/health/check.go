@@ -24,6 +24,8 @@ type CheckResult struct {
 	StatusPage string `json:"status_page,omitempty"`
 	// Members lists the members that were queried, whether or not they responded.
 	Members []string `json:"members"`
+	// MemberStates holds the state of every member that has not been removed, sorted by name.
+	MemberStates []MemberState `json:"member_states,omitempty"`
 	// Failover is nil if the facts do not allow a forecast.
 	Failover *Failover `json:"failover"`
 	// LeaderSilence is nil if no standby remembers an overdue heartbeat.

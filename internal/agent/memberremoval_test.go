@@ -107,6 +107,44 @@ func TestRemoveMember(t *testing.T) {
 	})
 }
 
+// A member stays listed as down after its slot is gone and under another leader, until it returns or is removed.
+func TestAbsentMemberStaysListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRemovalTest(t, map[string]any{"member_slots_ttl": "30s"})
+		defer r.stop()
+		downSince := func() map[string]time.Time {
+			down := map[string]time.Time{}
+			for _, m := range forecast.DescribeMembers(r.snapshot(), nil) {
+				if m.State == overview.StateDown {
+					down[m.Name] = m.DownSince
+				}
+			}
+			return down
+		}
+		require.Empty(t, downSince())
+		restart := r.stopMember()
+		stopped := time.Now()
+		r.until("slots dropped", 2*time.Minute, func() bool { return !r.retained() && r.slotCopies() == 0 })
+		since := downSince()[r.gone.name]
+		require.WithinRange(t, since, stopped.Add(-time.Second), stopped.Add(10*time.Second))
+
+		former := removalTest{bubble: r.bubble, gone: r.leader()}
+		restartFormer := former.stopMember()
+		r.until("former leader listed", time.Minute, func() bool { return !downSince()[former.gone.name].IsZero() })
+		require.Equal(t, since, downSince()[r.gone.name], "a new leader keeps the time")
+		restartFormer()
+		r.until("former leader back", time.Minute, func() bool { return len(downSince()) == 1 })
+
+		r.request()
+		r.until("request finished", time.Minute, r.finished)
+		require.Empty(t, downSince(), "the request ends only when the member is no longer listed")
+		restart()
+		r.until("rejoined", time.Minute, r.healthy)
+		r.stopMember()
+		r.until("listed with a later time", time.Minute, func() bool { return downSince()[r.gone.name].After(since) })
+	})
+}
+
 // The leader discards a request that names a running member.
 func TestRemoveRunningMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

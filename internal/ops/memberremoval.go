@@ -231,13 +231,14 @@ func (r MemberRemoval) isSlotDropPending(s State) bool {
 	return s.MemberRemoval.Active() && s.MemberRemoval.Member == r.Member
 }
 
-// isMemberKnown reports whether the member has a key, a slot, an entry in the failsafe list or an unfinished removal.
+// isMemberKnown reports whether the member has a key, a slot, an entry in the roster or the failsafe list, or an unfinished
+// removal.
 func (r MemberRemoval) isMemberKnown(s State) bool {
 	_, present := s.Member(r.Member)
 	_, listed := s.Failsafe.Members[r.Member]
 	isFailsafeVoter := listed && s.Config.FailsafeMode
-	hasSlot := slices.Contains(s.Status.RetainSlots, slotname.ForMember(r.Member))
-	return present || isFailsafeVoter || hasSlot || r.isSlotDropPending(s)
+	isAbsent := s.AbsentMembers(s.Snapshot).NameForSlot(slotname.ForMember(r.Member)) != ""
+	return present || isFailsafeVoter || isAbsent || r.isSlotDropPending(s)
 }
 
 // dropSlot asks the leader to drop the slot, and waits until it has done so and has taken the member off the failsafe list.

@@ -19,6 +19,20 @@ func verdictMetrics() []Metric {
 			Labels:  []string{"code", "severity", "member"},
 			collect: findingCountSamples,
 		}.onlyWhen(hasVerdict),
+		Metric{
+			Name:    "pgregent_member_up",
+			Kind:    "gauge",
+			Help:    "Whether each member responded to this one. A member that is down keeps its series until it is removed.",
+			Labels:  []string{"member"},
+			collect: memberUpSamples,
+		}.onlyWhen(hasVerdict),
+		Metric{
+			Name:    "pgregent_member_down_since_timestamp_seconds",
+			Kind:    "gauge",
+			Help:    "When each member that is down was first found missing, in Unix time. Absent if no leader has recorded that.",
+			Labels:  []string{"member"},
+			collect: memberDownSinceSamples,
+		}.onlyWhen(hasVerdict),
 		boolGauge("pgregent_failover_possible", "Whether a member would take over if the leader failed now. Absent if unknown.",
 			func(r *Report) bool { return *r.Verdict.FailoverPossible }).onlyWhen(hasForecast),
 	}
@@ -32,6 +46,26 @@ func findingCountSamples(r *Report, _ time.Time) (samples []Sample) {
 			samples[i].Value++
 		} else {
 			samples = append(samples, Sample{Labels: labels, Value: 1})
+		}
+	}
+	return samples
+}
+
+func memberUpSamples(r *Report, _ time.Time) (samples []Sample) {
+	for _, m := range r.Verdict.Members {
+		sample := Sample{Labels: []string{m.Name}}
+		if m.Responds {
+			sample.Value = 1
+		}
+		samples = append(samples, sample)
+	}
+	return samples
+}
+
+func memberDownSinceSamples(r *Report, _ time.Time) (samples []Sample) {
+	for _, m := range r.Verdict.Members {
+		if !m.DownSince.IsZero() {
+			samples = append(samples, Sample{Labels: []string{m.Name}, Value: float64(m.DownSince.Unix())})
 		}
 	}
 	return samples

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"strconv"
 	"testing"
 	"time"
 
@@ -80,8 +81,10 @@ func TestVerdictIsContinuous(t *testing.T) {
 		const pairs = 3 * 2
 		require.LessOrEqual(c.t, c.diagnosticsRequests.Load()-before, int64(5*pairs))
 		for _, n := range c.nodes {
-			require.Equal(c.t, &api.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true)},
-				n.agent().Report().Verdict)
+			verdict := *n.agent().Report().Verdict
+			require.Len(c.t, verdict.Members, 3)
+			require.Equal(c.t, api.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true),
+				Members: verdict.Members}, verdict)
 		}
 
 		c.nodes["pg2"].fake.UpdateState(func(s *fakepg.FakeState) {
@@ -96,5 +99,26 @@ func TestVerdictIsContinuous(t *testing.T) {
 			require.False(c.t, o.Healthy)
 			require.Equal(c.t, background, o.Verdict)
 		}
+	})
+}
+
+// TestMetricsOfMemberThatIsDown checks that the series of a lost member outlast its key and its slot.
+func TestMetricsOfMemberThatIsDown(t *testing.T) {
+	run(t, map[string]any{"member_slots_ttl": "1min"}, func(c *testCluster) {
+		c.advance(time.Minute)
+		leader, gone := c.leader(), c.replica()
+		label := `member="` + gone.agent().Report().Name + `"} `
+		require.Regexp(c.t, `pgregent_member_up\{.*`+label+"1\n", string(scrape(c.t, leader)))
+		require.NotContains(c.t, string(scrape(c.t, leader)), "pgregent_member_down_since_timestamp_seconds{")
+		lostAt := time.Now()
+		c.lose(gone)
+		c.advance(5 * time.Minute)
+		metrics := string(scrape(c.t, leader))
+		require.Regexp(c.t, `pgregent_member_up\{.*`+label+"0\n", metrics)
+		match := regexp.MustCompile(`pgregent_member_down_since_timestamp_seconds\{.*` + label + `(.*)`).FindStringSubmatch(metrics)
+		require.NotNil(c.t, match)
+		seconds, err := strconv.ParseFloat(match[1], 64)
+		require.NoError(c.t, err)
+		require.WithinRange(c.t, time.Unix(int64(seconds), 0), lostAt, lostAt.Add(time.Minute))
 	})
 }

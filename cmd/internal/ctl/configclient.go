@@ -6,17 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/clientconfig"
-	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
-	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -119,13 +116,11 @@ func (s *session) clientTarget(f clientFlags) (clientconfig.Target, error) {
 	return target, nil
 }
 
-// warnOfOmittedMembers warns of the members that have left the DCS recently, whose slots the leader still retains. Clients with a
-// list that omits one cannot connect once it is the leader.
+// warnOfOmittedMembers warns of the members that are down. Clients with a list that omits one cannot connect once it is the leader.
 func (s *session) warnOfOmittedMembers() {
-	for _, slot := range cluster.FromSnapshot(s.status.Snapshot).Status.RetainSlots {
-		if !slices.ContainsFunc(s.status.Members, func(m admin.Member) bool { return slotname.ForMember(m.Name) == slot }) {
-			fmt.Fprintf(s.app.Err, "warning: member %s is omitted because it is not running; repeat this command when it is back\n", slot)
-		}
+	state := cluster.FromSnapshot(s.status.Snapshot)
+	for _, name := range sortedKeys(state.AbsentMembers(s.status.Snapshot)) {
+		fmt.Fprintf(s.app.Err, "warning: member %s is omitted because it is not running; repeat this command when it is back\n", name)
 	}
 }
 

@@ -16,7 +16,8 @@ func (a *app) memberRemoveCommand() *cobra.Command {
 		Use:   "remove [CLUSTER] NAME",
 		Short: "Drop the replication slot and the vote of a decommissioned member",
 		Long: `Drop the replication slot of a decommissioned member on all other members, and stop reporting it as missing.
-Without this command, the cluster retains WAL for an absent member for member_slots_ttl.
+Without this command, the cluster retains WAL for an absent member for member_slots_ttl, and lists it as down
+until it returns.
 
 With an external DCS, stop the member first. If it is started again, it rejoins the cluster.
 

@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -80,16 +82,19 @@ func (a *app) listCommand() *cobra.Command {
 				a.printLine("%s", time.Now().Format("2006-01-02 15:04:05"))
 			}
 			return a.forEachClusterReadOnly(c.Context(), args, func(s *session) error {
-				err := s.printMembers(extended, format)
-				if err != nil || a.patronictlMode || format != "pretty" {
+				if a.patronictlMode || format != "pretty" {
+					return s.printMembers(extended, format)
+				}
+				o, err := inspect.Overview(c.Context(), s.adminConfig, s.status, inspect.OverviewOptions{})
+				if err := s.printMemberTable(s.observedMembers(c.Context(), o), extended, format); err != nil {
 					return err
 				}
-				if len(s.status.Members) == 0 {
+				if len(s.status.Members) == 0 && !slices.ContainsFunc(o.Members, func(m overview.MemberOverview) bool { return m.Reachable }) {
 					s.printLocalMemberProblems(c.Context())
 					return nil
 				}
 				s.printProgress(c.Context())
-				return s.printListNotes(c.Context(), verbose)
+				return s.printListNotes(c.Context(), o, err, verbose)
 			})
 		})
 	}
@@ -141,14 +146,47 @@ func displayState(m admin.Member) string {
 	return cmp.Or(m.ReplicationState, string(m.State))
 }
 
-// printMembers prints the member table as patronictl does.
+// describeMemberState returns the text of the column State.
+func describeMemberState(m health.MemberState) string {
+	if m.DownSince.IsZero() {
+		return m.State
+	}
+	return m.State + " since " + formatTime(m.DownSince)
+}
+
+// observedMembers returns the members with their observed roles and states, including those without a key. During a DCS
+// outage, the overview may be empty, and the keys are out of date.
+func (s *session) observedMembers(ctx context.Context, o overview.Overview) (members []admin.Member) {
+	var states []health.MemberState
+	if o.Verdict != nil {
+		states = o.Verdict.Members
+	}
+	if states == nil {
+		states = inspect.MemberStates(ctx, s.adminConfig, s.status)
+	}
+	for _, observed := range states {
+		m, _ := s.status.Member(observed.Name)
+		m.Name = observed.Name
+		m.Role = admin.Role(observed.Role)
+		m.State = admin.State(describeMemberState(observed))
+		m.ReplicationState = ""
+		members = append(members, m)
+	}
+	return members
+}
+
+// printMembers prints the member keys as patronictl does.
 func (s *session) printMembers(extended bool, format string) error {
+	return s.printMemberTable(s.status.Members, extended, format)
+}
+
+func (s *session) printMemberTable(members []admin.Member, extended bool, format string) error {
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.systemIDLabel() + ") ",
 		rightAlignedColumns: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
-	members, hosts := s.status.Members, mustShowPorts(s.status.Members)
+	hosts := mustShowPorts(members)
 	if format == "topology" {
 		members = arrangeAsReplicationTree(members)
 	}
@@ -289,7 +327,7 @@ func formatScheduledRestart(r *admin.ScheduledRestart) string {
 // in Python.
 func walPositionCells(m admin.Member, p admin.Position) (lsn string, lag any) {
 	switch {
-	case m.Role.IsLeader():
+	case m.Role.IsLeader(), m.Role == "":
 		return "", ""
 	case p.LSN == 0:
 		return "unknown", ""
@@ -357,7 +395,9 @@ func cellColor(column, text string) color {
 		return noColor
 	case text == string(admin.StateRunning) || text == admin.ReplicationStreaming:
 		return green
-	case text == overview.StateDown || text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
+	case strings.HasPrefix(text, overview.StateDown), text == "unreachable":
+		return red
+	case text == string(admin.StateStopped) || text == string(admin.StateCrashed) || strings.HasSuffix(text, "failed"):
 		return red
 	}
 	return yellow

@@ -8,14 +8,13 @@ import (
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
 // printListNotes prints what follows the member table of list. It ends with the causes of any trouble, and what to do.
-func (s *session) printListNotes(ctx context.Context, verbose bool) error {
+// o and err are the results of inspect.Overview.
+func (s *session) printListNotes(ctx context.Context, o overview.Overview, err error, verbose bool) error {
 	a := s.app
-	o, err := inspect.Overview(ctx, s.adminConfig, s.status, inspect.OverviewOptions{})
 	if err != nil {
 		s.printOtherProblems(ctx, o)
 		if !verbose { // The table is still useful.

@@ -119,7 +119,7 @@ func TestListPrintsCaveats(t *testing.T) {
 	require.Regexp(t, `\nCRITICAL: applications cannot write.*\n Problem: the cluster has no leader .*nofailover`, output)
 }
 
-// The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
+// A member whose key has expired stays in the table, and is explained below it.
 func TestListWithoutMember(t *testing.T) {
 	responses := statuses()
 	const line = "   Remedy: start its machine and its agent; if it is gone for good, run `pgregent member remove pg3`\n"
@@ -128,7 +128,48 @@ func TestListWithoutMember(t *testing.T) {
 	require.Contains(t, program(t, responses)("list"), line)
 
 	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, responses)("list"), "\n pg3: unreachable; it has no key in the DCS\n")
+	require.Contains(t, program(t, responses)("list"), "\n pg3: down; it has no key in the DCS\n")
+}
+
+func TestTablesShowSinceWhenMembersAreDown(t *testing.T) {
+	responses := statuses()
+	responses["roster"] = `{"pg1":{},"pg2":{},"pg-3":{"down_since":"2030-01-15T12:00:00Z"},"pg4":{}}`
+	responses["status"] = `{"retain_slots":["pg1","pg2","pg_3"]}`
+	responses["dcs_voters"] = `{"voters":["pg1","pg2","w"],"unreachable":["w"],"unreachable_since":{"w":"2031-01-15T12:00:00Z"}}`
+	run := program(t, responses)
+	for _, command := range []string{"list", "status"} {
+		output := run(command)
+		require.Regexp(t, `\| pg-3 [ |]+ down since 2030-01-1\d \d\d:\d\d:00 `, output)
+		require.Regexp(t, `\| pg4 [ |]+ down +\|`, output, "no leader has recorded a time")
+		require.Regexp(t, `\| w [ |]+ down since 2031-`, output)
+		require.NotContains(t, output, "pg_3")
+	}
+	require.NotContains(t, run("list", "--format", "json"), "pg4", "scripts get Patroni's output")
+}
+
+// The keys say "running" for as long as they exist, and cannot change during a DCS outage.
+func TestTablesShowObservedStates(t *testing.T) {
+	const standby = `{"state":"running","role":"replica","xlog":{"received_location":5000},"pgregent":{"version":"1"`
+	for name, c := range map[string]struct{ key, value, row string }{
+		"dead leader":      {"pg1 down", "yes", `Leader +\| unreachable`},
+		"fenced leader":    {"pg1 /patroni", standby + `}}`, `Leader +\| read-only`},
+		"stopped leader":   {"pg1 /patroni", `{"state":"stopped","pgregent":{"version":"1"}}`, `Leader +\| stopped`},
+		"replaying leader": {"pg1 /patroni", standby + `,"lease_left":5}}`, `Leader +\| promoting`},
+	} {
+		responses := statuses()
+		responses[c.key] = c.value
+		for _, command := range []string{"list", "status", "check"} {
+			output := program(t, responses)(command)
+			require.NotContains(t, output, `"running"`, name)
+			if command != "check" {
+				require.Regexp(t, `\| pg1 .* `+c.row, output, name)
+			}
+		}
+	}
+
+	responses := statuses()
+	responses["leader"], responses["pg1 down"], responses["pg1 role"] = "nobody", "yes", "primary"
+	require.Regexp(t, `\| pg1 +\| h:5432 +\| +\| unreachable `, program(t, responses)("list"), "a former leader is no replica")
 }
 
 func TestClientConfigurationWarnsOfOmittedMember(t *testing.T) {

@@ -2,9 +2,7 @@ package ctl
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,9 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/config/configfile"
-	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/format/humanize"
-	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // statusCommand returns the command that shows the result of a check, reduced to what a person needs first.
@@ -41,7 +37,7 @@ func (a *app) statusCommand() *cobra.Command {
 		s.adaptFindings(result.Findings)
 		a.jsonResult = result
 		a.printFirstDiagnosis(result)
-		s.printMemberStates(c.Context(), result)
+		s.printMemberStates(result)
 		a.printLabeledLine("Backups", describeBackupState(result.Backups))
 		a.printLabeledLine("Status page", s.describeStatusPage(result.StatusPage))
 		if verbose {
@@ -71,28 +67,16 @@ func (a *app) printFirstDiagnosis(result health.CheckResult) {
 	}
 }
 
-// printMemberStates prints a row for each member in the DCS, and for each machine that the check has found down.
-func (s *session) printMemberStates(ctx context.Context, result health.CheckResult) {
-	status, _ := s.admin.LastKnownStatus(ctx) // The check has reported an unreachable DCS.
-	rows := map[string][]any{}
-	for _, m := range status.Members {
-		lag := ""
-		if !m.Role.IsLeader() && m.Position.LSN != 0 {
-			lag = humanize.Bytes(uint64(m.Position.Lag))
-		}
-		rows[m.Name] = []any{m.Name, titleCaseRole(string(m.Role)), displayState(m), lag}
-	}
-	for _, f := range result.Findings {
-		_, hasKey := status.Member(f.Member)
-		isGone := f.Code == problemcode.MemberMissing || f.Code == problemcode.DCSVoterUnreachable
-		if f.Code == problemcode.MemberUnreachable || isGone && !hasKey && !slices.Contains(result.Members, f.Member) {
-			rows[f.Member] = []any{f.Member, "", overview.StateDown, ""} // Its key, if it has one, is out of date.
-		}
-	}
+// printMemberStates prints a row for each member, as the check has observed it.
+func (s *session) printMemberStates(result health.CheckResult) {
 	t := table{title: " Cluster: " + result.Cluster + " ", columns: []string{"Member", "Role", "State", "Lag"}, rightAlignedColumns: []string{"Lag"}}
 	t.colorize = func(column, text string) string { return s.app.colorize(cellColor(column, text), text) }
-	for _, name := range sortedKeys(rows) {
-		t.rows = append(t.rows, rows[name])
+	for _, m := range result.MemberStates {
+		lag := ""
+		if m.LagBytes != nil {
+			lag = humanize.Bytes(uint64(*m.LagBytes))
+		}
+		t.rows = append(t.rows, []any{m.Name, titleCaseRole(m.Role), describeMemberState(m), lag})
 	}
 	s.app.printLine("")
 	if len(t.rows) > 0 {

@@ -13,6 +13,6 @@ func TestStatusShowsMemberThatIsDown(t *testing.T) {
 	t.Log(out)
 	require.Regexp(t, `^CRITICAL: applications can write to pg1, but no member could take over.*\n Problem on pg2: pg2 is down or unreachable`, out)
 	require.Regexp(t, `\n   Remedy: start its machine.*\n   Consequences: failover_impossible\n`, out)
-	require.Regexp(t, `\| pg2 +\| +\| down `, out)
+	require.Regexp(t, `\| pg2 +\| Replica +\| unreachable `, out)
 	require.Regexp(t, `\n  Status page: +http://.*/ui\n`, out)
 }

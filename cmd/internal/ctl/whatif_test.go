@@ -33,8 +33,10 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 			`,"slots":` + cmp.Or(statuses["slots"], "{}") + `}`,
 		"lease": fmt.Sprintf(`{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
 			session.ID()), "status": cmp.Or(statuses["status"], "{}")}
-	if voters := statuses["dcs_voters"]; voters != "" {
-		keys["dcs_voters"] = voters
+	for _, key := range []string{"dcs_voters", "roster"} {
+		if value := statuses[key]; value != "" {
+			keys[key] = value
+		}
 	}
 	for _, name := range []string{"pg1", "pg2"} {
 		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -48,8 +50,8 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 		if statuses[name+" down"] != "" {
 			api.Close()
 		}
-		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1","site":%q}`,
-			api.URL+"/patroni", statuses[name+" site"])
+		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1","site":%q,`+
+			`"role":%q}`, api.URL+"/patroni", statuses[name+" site"], statuses[name+" role"])
 	}
 	for key, value := range keys {
 		_, err := open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})

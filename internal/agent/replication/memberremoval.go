@@ -12,7 +12,8 @@ import (
 // An operator removes an absent member by writing a cluster.MemberRemoval record. The leader then ends the
 // retention of the member's slot early, in three steps:
 //
-//  1. It omits the slot from retain_slots in the status key. Replicas drop their copies when they read that.
+//  1. It omits the slot from retain_slots in the status key, and the member from the roster. Replicas drop their
+//     copies of the slot when they read that.
 //  2. It drops its own slot.
 //  3. It deletes the request.
 //
@@ -25,14 +26,9 @@ func (s *Slots) memberRemovalRequest() (request cluster.MemberRemoval, slot stri
 	return request, slotname.ForMember(request.Member), request.Active()
 }
 
-// slotOwnerIsPresent reports whether a slot belongs to a member that is present.
-func (s *Slots) slotOwnerIsPresent(slot string) bool {
-	return slices.ContainsFunc(s.Store.Members, func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slot })
-}
-
 // slotRequestedForRemoval returns the slot whose retention an operator has ended, or "". A request waits during a pause.
 func (s *Slots) slotRequestedForRemoval() string {
-	if _, slot, ok := s.memberRemovalRequest(); ok && !s.Config.Pause && !s.slotOwnerIsPresent(slot) {
+	if _, slot, ok := s.memberRemovalRequest(); ok && !s.Config.Pause && !s.Store.HasSlotOwner(slot) {
 		return slot
 	}
 	return ""
@@ -54,8 +50,9 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 		return
 	}
 	_, isLeader := s.lease.LatestEpoch()
-	returned := s.slotOwnerIsPresent(slot)
+	returned := s.Store.HasSlotOwner(slot)
 	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.Config.Settings.UseSlots)
+	done = done && cluster.ReadRoster(s.Store.Snapshot).NameForSlot(slot) == ""
 	if !isLeader || !returned && !done {
 		return
 	}

@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -81,6 +82,7 @@ func Evaluate(facts Facts, options Options) Result {
 	e.checkAnyWALArchived()
 	e.demoteAcknowledgedWarnings()
 	result.Writes = e.describeWrites()
+	result.MemberStates = forecast.DescribeMembers(e.Snapshot, e.statuses())
 	result.StatusPage = e.statusPage()
 
 	for _, f := range e.findings {
@@ -165,9 +167,9 @@ func (e *evaluation) reportNoMemberCanReadDCS(remedy string) {
 	}
 }
 
-// checkMissingMembers reports members that have left the DCS recently. The leader still retains their slots.
+// checkMissingMembers reports the members that have no key and were not polled, until they are removed.
 func (e *evaluation) checkMissingMembers() {
-	for _, name := range forecast.MembersWithRetainedSlots(e.Snapshot) {
+	for _, name := range slices.Sorted(maps.Keys(e.clusterState.AbsentMembers(e.Snapshot))) {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slotname.ForMember(name) }) {
 			e.addFinding(problemcode.MemberMissing, name, name+" is down: its agent has stopped or cannot reach the DCS",
 				"start its machine and its agent; if it is gone for good, run `pgregent member remove "+printable(name)+"`")
@@ -287,7 +289,7 @@ func (e *evaluation) checkAvailability() *Failover {
 			"set failover to automatic"+e.orAcknowledge(problemcode.FailoverManual))
 	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
-	case len(e.Members) == 1 && len(e.clusterState.Status.RetainSlots) <= 1:
+	case len(e.Members) == 1 && len(e.clusterState.AbsentMembers(e.Snapshot)) == 0:
 		failover = &Failover{Obstacle: "the cluster has only one member"}
 		e.addFindingAs(Warning, problemcode.FailoverImpossible, "", failover.Obstacle, "add a replica")
 	case !failover.Possible && e.dcsToleratesNoVoterLoss(): // checkDCSVoters has reported it.

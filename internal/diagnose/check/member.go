@@ -33,10 +33,14 @@ func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.
 func (m Member) describeState() string {
 	agent := m.agentStatus()
 	isLockedOut := problem.Find(agent.ProblemDetails, problemcode.LoginFailed).Code != ""
-	if agent.Detail != "" && !isLockedOut {
-		return fmt.Sprintf("its state is %q (%s)", m.Status.State, agent.Detail)
+	text := fmt.Sprintf("its state is %q", m.Status.State)
+	if m.Status.State == cluster.StateRunning && m.Status.HasPosition && m.Status.InRecovery {
+		text = "its PostgreSQL is in recovery"
 	}
-	return fmt.Sprintf("its state is %q", m.Status.State)
+	if agent.Detail != "" && !isLockedOut {
+		text += " (" + agent.Detail + ")"
+	}
+	return text
 }
 
 // standbyLag returns how far a standby is behind m, and reports whether it streams from m.

@@ -32,7 +32,7 @@ func EvaluateObservation(ctx context.Context, client DiagnosticsClient, o api.Cl
 func verdictOf(r Result) api.Verdict {
 	isNote := func(f Finding) bool { return f.Severity == OK }
 	v := api.Verdict{Severity: r.Verdict, Findings: slices.DeleteFunc(slices.Clone(r.Findings), isNote), Backups: r.Backups,
-		Proxies: r.Proxies, Writes: r.Writes}
+		Proxies: r.Proxies, Writes: r.Writes, Members: r.MemberStates}
 	if r.Failover != nil {
 		v.FailoverPossible = &r.Failover.Possible
 	}

@@ -27,7 +27,8 @@ type clusterView struct {
 	cluster.Cluster
 	snap     dcs.Snapshot
 	statuses []api.PollResult
-	dcsDown  bool // the DCS is unreachable, and snap is its last known content
+	absent   cluster.Roster // the data members without a key
+	dcsDown  bool           // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
 	leaderLossForecast health.Forecast
@@ -35,10 +36,15 @@ type clusterView struct {
 	candidates         map[string]policy.Candidate
 }
 
+func newClusterView(snap dcs.Snapshot, statuses []api.PollResult) *clusterView {
+	c := cluster.FromSnapshot(snap)
+	return &clusterView{Cluster: c, snap: snap, statuses: statuses, absent: c.AbsentMembers(snap)}
+}
+
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // statuses holds the members' status and events. Forecasts are computed as in WhatIf.
 func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now time.Time) overview.Overview {
-	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses}
+	s := newClusterView(snap, statuses)
 	var all []events.Event
 	for _, a := range statuses {
 		all = append(all, a.Events...)
@@ -51,7 +57,8 @@ func NewOverview(scope string, snap dcs.Snapshot, statuses []api.PollResult, now
 // result shares.
 func LocalOverview(scope, self string, snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool, history *History,
 	now time.Time) overview.Overview {
-	s := &clusterView{Cluster: cluster.FromSnapshot(snap), snap: snap, statuses: statuses, dcsDown: dcsDown}
+	s := newClusterView(snap, statuses)
+	s.dcsDown = dcsDown
 	o := s.buildOverview(scope, *history, now)
 	history.Outages = o.Outages
 	o.By = self
@@ -76,11 +83,9 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 		Failsafe: describeFailsafe(s.Cluster, s.statuses), Scheduled: describeScheduledSwitchover(s.Failover),
 		Members:     []overview.MemberOverview{},
 		Leaderships: history.Leaderships, Outages: s.withAdvice(history.Outages), Incidents: history.Incidents}
-	for _, m := range s.KnownMembers(s.Config.FailsafeMode) {
+	for _, m := range s.allMembers() {
 		o.Members = append(o.Members, s.memberOverview(m))
 	}
-	o.Members = append(o.Members, s.absentMembers()...)
-	slices.SortFunc(o.Members, func(a, b overview.MemberOverview) int { return strings.Compare(a.Name, b.Name) })
 	o.MissingEvents = s.membersWithoutEvents(o)
 	if o.Since, o.Why = history.LeaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.leaderPromotedAt()
@@ -137,7 +142,17 @@ func (s *clusterView) leaderWALEnd() wal.LSN {
 
 func (s *clusterView) memberOverview(m cluster.Member) overview.MemberOverview {
 	a := s.statusOf(m.Name)
-	o := overview.MemberOverview{Name: m.Name, Site: m.Site, Role: s.displayRole(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+	state := s.memberState(m)
+	if state.State == overview.StateDown {
+		o := overview.MemberOverview{Name: m.Name, State: state.State, DownSince: state.DownSince,
+			Next: "cannot be promoted: it is down", Fence: "unknown, because the member is down"}
+		if s.absent.NameForSlot(slotname.ForMember(m.Name)) != "" || m.APIURL != "" { // Any other machine is a witness.
+			o.Role = cluster.RoleReplica
+		}
+		return o
+	}
+	o := overview.MemberOverview{Name: m.Name, Site: m.Site, Role: strings.ReplaceAll(state.Role, "_", " "), State: state.State,
+		Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFencingGuarantee(a, s.Config.Pause), Pending: describePendingRestarts(m),
 		Problems: m.Problems, ProblemDetails: m.ProblemDetails()}
 	if m.Preparing != "" {
@@ -152,7 +167,7 @@ func (s *clusterView) memberOverview(m cluster.Member) overview.MemberOverview {
 	}
 	if a.Err == nil {
 		st := a.Status
-		o.State, o.Timeline, o.Version = st.State, st.Timeline, "Patroni "+st.Version
+		o.Timeline, o.Version = st.Timeline, "Patroni "+st.Version
 		o.ReplicationState = st.ReplicationState
 		if at := a.PolicyPeer(m).End.LSN; at > 0 {
 			o.LSN = at
@@ -177,10 +192,8 @@ func (s *clusterView) memberOverview(m cluster.Member) overview.MemberOverview {
 			o.LeaseLeft, o.Bounded, o.Mechanisms = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Mechanisms
 		}
 	}
-	if !o.Reachable {
-		if o.State = unreachableState(a.Err); o.State == stateUnreachable {
-			o.LastContact = s.lastContactWith(m.Name)
-		}
+	if o.State == stateUnreachable {
+		o.LastContact = s.lastContactWith(m.Name)
 	}
 	if m.Name == s.Leader.Name {
 		o.IfLost = describeForecast(s.leaderLossForecast, m.Name)
@@ -229,47 +242,6 @@ func (s *clusterView) lastContactWith(member string) (at time.Time) {
 		}
 	}
 	return at
-}
-
-// displayRole returns the role that `pgregent list` shows.
-func (s *clusterView) displayRole(m cluster.Member) string {
-	if _, present := s.Member(m.Name); present {
-		return strings.ReplaceAll(s.DisplayRole(m.Name), "_", " ")
-	}
-	return cluster.RoleReplica
-}
-
-// absentMembers returns the machines that belong to the cluster but have no key: those whose slots the leader retains, and the
-// unreachable voters of an embedded DCS. The latter may be witnesses, so they have no role.
-func (s *clusterView) absentMembers() (absent []overview.MemberOverview) {
-	withSlots := MembersWithRetainedSlots(s.snap)
-	names := slices.Concat(withSlots, EmbeddedDCSVoters(s.snap).Unreachable)
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		isSame := func(m cluster.Member) bool { return slotname.ForMember(m.Name) == slotname.ForMember(name) }
-		if slices.ContainsFunc(s.KnownMembers(s.Config.FailsafeMode), isSame) {
-			continue
-		}
-		m := overview.MemberOverview{Name: name, State: overview.StateDown, Next: "cannot be promoted: it is down",
-			Fence: "unknown, because the member is down"}
-		if slices.Contains(withSlots, name) {
-			m.Role = cluster.RoleReplica
-		}
-		absent = append(absent, m)
-	}
-	return absent
-}
-
-// MembersWithRetainedSlots returns the members whose slots the leader retains. The DCS has only the names of the slots, so these
-// are returned unless the name of a voter of the embedded DCS matches.
-func MembersWithRetainedSlots(snap dcs.Snapshot) []string {
-	names := slices.Clone(cluster.FromSnapshot(snap).Status.RetainSlots)
-	for _, voter := range EmbeddedDCSVoters(snap).Names {
-		if i := slices.Index(names, slotname.ForMember(voter)); i >= 0 {
-			names[i] = voter
-		}
-	}
-	return names
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.

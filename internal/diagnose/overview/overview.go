@@ -75,7 +75,7 @@ func (o *Overview) Severity() health.Severity {
 	return health.SeverityCritical
 }
 
-// StateDown is the state of a member that has no key in the DCS, but has not been removed from the cluster.
+// StateDown is the state of a member that has no key in the DCS and does not respond, but has not been removed from the cluster.
 const StateDown = "down"
 
 // MemberOverview is one member of an Overview.
@@ -104,10 +104,12 @@ type MemberOverview struct {
 	Reachable bool `json:"reachable"`
 	// LastContact is the last contact with an unreachable member, or zero if that is unknown.
 	LastContact time.Time `json:"last_contact,omitzero"`
-	Fence       string    `json:"fence"` // the member's fencing guarantee, or why it is unreachable
-	Mechanisms  []string  `json:"fence_mechanisms,omitempty"`
-	Bounded     bool      `json:"bounded"`
-	Version     string    `json:"version"` // the agent's version: "0.2.0", "Patroni 4.1.0"
+	// DownSince is when a member that is down was first found missing, or zero if no leader has recorded that.
+	DownSince  time.Time `json:"down_since,omitzero"`
+	Fence      string    `json:"fence"` // the member's fencing guarantee, or why it is unreachable
+	Mechanisms []string  `json:"fence_mechanisms,omitempty"`
+	Bounded    bool      `json:"bounded"`
+	Version    string    `json:"version"` // the agent's version: "0.2.0", "Patroni 4.1.0"
 	// Next explains whether the member could be promoted if the leader failed now and, if not, what must change.
 	Next     string   `json:"next,omitempty"`
 	Eligible bool     `json:"eligible"`

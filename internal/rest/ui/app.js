@@ -101,6 +101,7 @@ const decodeMember = raw => ({
 	leaseRemaining: (raw.lease_left ?? 0) * SECOND,
 	reachable: raw.reachable,
 	lastSeen: parseTime(raw.last_contact),
+	downSince: parseTime(raw.down_since),
 	fencing: raw.fence,
 	fencingGuaranteed: raw.bounded,
 	version: raw.version,
@@ -369,6 +370,7 @@ function renderMembers() {
 		const cells = [
 			role && h('span', { class: classes('badge', isLeader(member) ? 'accent' : 'muted') }, role),
 			[h('span', { class: 'state' }, h('span', { class: classes('dot', memberTone(member)) }), capitalize(memberState(member))),
+				member.downSince && h('span', { class: 'muted' }, ' since ', dateTime(member.downSince)),
 				member.pending.length && h('span', { class: 'badge warning' }, 'Restart pending')],
 			h('span', { class: 'host muted' }, member.site ? `${member.host ?? ''} (${member.site})` : member.host),
 			member.timeline ?? '–',

@@ -29,6 +29,8 @@ type Verdict struct {
 	Findings []health.Finding `json:"findings,omitempty"`
 	// FailoverPossible reports whether a member would take over if the leader failed. It is nil if that is unknown.
 	FailoverPossible *bool `json:"failover_possible,omitempty"`
+	// Members holds the state of every member that has not been removed, sorted by name.
+	Members []health.MemberState `json:"members,omitempty"`
 	// Backups is nil unless backups are known to be enabled.
 	Backups *health.Backups `json:"backups,omitempty"`
 	// Proxies lists the proxies that are connected to a member that responded, sorted by name.

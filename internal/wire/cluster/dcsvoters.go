@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/json"
 	"slices"
+	"time"
 )
 
 // KeyDCSVoters holds the DCSVoters of an embedded DCS. It is absent if the DCS is external. Only forecasts and reports
@@ -18,6 +19,8 @@ type DCSVoters struct {
 	Names []string `json:"voters"`
 	// Unreachable lists the voters that the DCS's own leader cannot reach.
 	Unreachable []string `json:"unreachable,omitempty"`
+	// UnreachableSince holds when each of them was first found unreachable.
+	UnreachableSince map[string]time.Time `json:"unreachable_since,omitempty"`
 }
 
 // ParseDCSVoters decodes the value of KeyDCSVoters. It returns the zero value if the key is absent or unreadable.

@@ -10,8 +10,12 @@ import (
 // leader has only such slots.
 func (c *Cluster) IsPermanentOrMemberSlot(name string) bool {
 	_, permanent := c.Config.Slots[name]
-	ofMember := slices.ContainsFunc(c.Members, func(m Member) bool { return slotname.ForMember(m.Name) == name })
-	return permanent || ofMember || slices.Contains(c.Status.RetainSlots, name)
+	return permanent || c.HasSlotOwner(name) || slices.Contains(c.Status.RetainSlots, name)
+}
+
+// HasSlotOwner reports whether a slot belongs to a member that has a key.
+func (c *Cluster) HasSlotOwner(slot string) bool {
+	return slices.ContainsFunc(c.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slot })
 }
 
 // decodeSlotNames decodes a list of slots in the `status` key.

@@ -29,6 +29,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	pg1.AwaitValue(slots, "0")
 	g.awaitOutput(pg1, "does not survive the loss of either machine", "list")
 	g.awaitOutput(pg1, "^WARNING: .*dcs_too_few_voters", "check")
+	require.NotContains(t, pg1.Run("list"), "| pg3 ")
 	pg3.Start()
 	require.NotZero(t, pg3.Wait(), "a removed member does not start")
 
@@ -43,6 +44,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	pg3.Kill()
 	require.NoError(t, os.RemoveAll(pg3.Dir))
 	g.awaitOutput(pg1, `(?s)dcs_voter_unreachable \(pg3\).*does not survive the loss of pg1 or pg2`, "list")
+	g.awaitOutput(pg1, `\| pg3 .*\| (unreachable|down since )`, "list")
 	g.requireRefused(pg1, "would lose its quorum", "member", "remove", "pg2", "--force")
 
 	operator := g.NewMember("operator")

@@ -91,6 +91,14 @@ func TestMembers(t *testing.T) {
 	require.Empty(t, b.consoleMessages())
 }
 
+func TestMemberThatIsDown(t *testing.T) {
+	b := startBrowser(t)
+	o := healthy()
+	o.Members[2] = overview.MemberOverview{Name: ams1, Role: "replica", State: overview.StateDown, DownSince: o.At.Add(-time.Hour)}
+	b.open(o)
+	require.Regexp(t, `Down\s+since 2026-06-15 11:00:00`, b.textOf("#members"))
+}
+
 // TestTopology checks cascading replication, a disconnected replica and a replication cycle.
 func TestTopology(t *testing.T) {
 	b := startBrowser(t)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -44,16 +45,17 @@ func (m *member) publishVoters(ctx context.Context) error {
 		return err
 	}
 	due := time.Since(m.lastCommit.at) >= voterLagLimit
-	wasUnreachable := cluster.ParseDCSVoters(published).Unreachable
-	var voters cluster.DCSVoters
+	previous := cluster.ParseDCSVoters(published)
+	voters := cluster.DCSVoters{UnreachableSince: map[string]time.Time{}}
 	for _, o := range members.Voters() {
 		voters.Names = append(voters.Names, o.Name)
-		unreachable := slices.Contains(wasUnreachable, o.Name)
+		unreachable := slices.Contains(previous.Unreachable, o.Name)
 		if index, known := match[fmt.Sprintf("%x", o.ID)]; due && known && m.lastCommit.index > 0 {
 			unreachable = index.Match < m.lastCommit.index
 		}
 		if unreachable {
 			voters.Unreachable = append(voters.Unreachable, o.Name)
+			voters.UnreachableSince[o.Name] = cmp.Or(previous.UnreachableSince[o.Name], time.Now().UTC().Truncate(time.Second))
 		}
 	}
 	if due {
