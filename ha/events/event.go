@@ -23,21 +23,21 @@ const (
 
 // Event is an entry in a member's event log: something that the member did or observed.
 type Event struct {
-	// At is the time of the event by the member's wall clock; for an operation it is the end. If Since is set, the
+	// At is the time of the event by the member's wall clock. If Since is set, the
 	// exact time was not observed and lies between Since and At.
 	At     time.Time `json:"at"`
 	Since  time.Time `json:"since,omitzero"`
 	Member string    `json:"member"` // the member that recorded the event
 	Kind   string    `json:"kind"`
 
-	// Began is when Other began to accept writes, as reported by Other (Follows, Promoted). It is zero if unknown.
+	// Began is when Other began to accept writes, as reported by Other (Follows). It is zero if unknown.
 	Began time.Time `json:"began,omitzero"`
 
 	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
-	Timeline wal.Timeline `json:"timeline,omitempty"` // set for BecamePrimary, Follows, Promoted and Restored
+	Timeline wal.Timeline `json:"timeline,omitempty"` // set for BecamePrimary, Follows and Restored
 	// Other is the other member involved: the one followed, the previous leader, or the successor.
 	Other string `json:"other,omitempty"`
-	// Reason is the reason code of a decision (docs/reference/reasons.md) or the kind of an operation. Detail is the
+	// Reason is the reason code of a decision (docs/reference/reasons.md). Detail is the
 	// accompanying sentence, in which "this node" refers to Member.
 	Reason string `json:"reason,omitempty"`
 	Detail string `json:"detail,omitempty"`
@@ -48,13 +48,12 @@ type Event struct {
 	// Unmonitored reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary,
 	// Follows). It may have accepted writes during that time.
 	Unmonitored bool `json:"unmonitored,omitempty"`
+	// CommitsWait reports whether commits still had to wait for the first synchronous standby (BecamePrimary).
+	CommitsWait bool `json:"commits_wait,omitempty"`
 	// Planned reports whether the server was stopped for a switchover (StoppedWrites).
 	Planned bool `json:"planned,omitempty"`
 
 	Divergence *Divergence `json:"divergence,omitempty"` // what happened to WAL that Other lacked (Follows)
-	Took       Seconds     `json:"seconds,omitempty"`    // the duration of an Operation
-	// Phases holds the phases of an operation.
-	Phases []Phase `json:"phases,omitempty"`
 }
 
 // PreviousLeader describes the previous leader, as known to its successor or to a member that saw no leader.
@@ -62,6 +61,8 @@ type PreviousLeader struct {
 	Member   string `json:"member,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
 	Released bool   `json:"released,omitempty"` // the previous leader had released the lease
+	// HandedOver reports that it had shut down in order to hand the lease over, and not because of a failure.
+	HandedOver bool `json:"handed_over,omitempty"`
 	// Timeline distinguishes the terms of a Patroni member, which have no epochs. It is 0 for other members.
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	// LastSeen is the last sign of activity from the leader, and By is its source: the lease record or a replicated
@@ -116,7 +117,7 @@ func (s Seconds) MarshalJSON() ([]byte, error) { return lease.Seconds(s).Marshal
 // UnmarshalJSON reads a number of seconds.
 func (s *Seconds) UnmarshalJSON(b []byte) error { return (*lease.Seconds)(s).UnmarshalJSON(b) }
 
-// Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision
+// Phase is a part of a state transition. Name is a task, a step of a task, or the reason code of a decision
 // (docs/reference/reasons.md).
 type Phase struct {
 	Name string  `json:"name"`

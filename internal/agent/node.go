@@ -405,7 +405,7 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	record, _, _, _ := n.lease.Record()
 	reportUnmanagedPrimary(n.problems, v, rules, record)
 	ended := n.traceDecision(v, d)
-	n.recordEvents(ctx, v, d, ended)
+	n.recordEvents(ctx, v, d)
 	last := n.tasks.Current
 	outcome, again := n.executeDecision(ctx, v, d)
 	if t := n.tasks.Current; t != nil && t != last {

@@ -113,7 +113,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 		require.Equal(t, next.name+" is the leader according to the DCS but is unreachable; if it has failed, "+
 			b.others()[0].name+" will be promoted", after.Summary)
 		require.Equal(t, before.Outages[0].Why, after.Outages[0].Why)
-		require.Equal(t, before.Outages[0].Phases, after.Outages[0].Phases)
+		require.Equal(t, before.Outages[0].Decisions, after.Outages[0].Decisions)
 		require.Equal(t, []string{next.name}, after.MissingEvents, "something new may be missing")
 	})
 }
@@ -162,7 +162,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 		o, err = b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
 		require.Len(t, o.Incidents, 1)
-		require.Contains(t, o.Incidents[0].Text, gone.name+" was absent from ")
+		require.Contains(t, o.Incidents[0].Text, gone.name+" was absent from the DCS from ")
 	})
 }
 
@@ -193,6 +193,7 @@ func TestOverviewWithoutRecords(t *testing.T) {
 		require.Len(t, o.Incidents, 1)
 		require.Equal(t, []string{old.name}, o.Incidents[0].Members)
 		require.WithinDuration(t, time.Now(), o.Incidents[0].Until, 20*time.Second)
-		require.Contains(t, o.Outages[0].Cause, "its event log for that time is missing")
+		require.Contains(t, o.Outages[0].Cause, "not recorded")
+		require.Equal(t, []string{old.name}, o.Outages[0].Missing)
 	})
 }

@@ -311,14 +311,13 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Transition {
 	return op
 }
 
-// recordEvents passes an HA cycle to the event log. ended is the operation that the decision completed, or nil.
-func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Transition) {
+// recordEvents passes an HA cycle to the event log.
+func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision) {
 	record, _, _, _ := n.lease.Record()
 	n.eventLog.RecordCycle(ctx, journal.CycleSnapshot{
 		View:                 v,
 		Config:               policy.Config{Dynamic: n.config.Dynamic},
 		Decision:             d,
-		EndedTransition:      ended,
 		LeaseRecord:          record,
 		LastReplayedCommitAt: n.server.ReplayedAt,
 		ExitReason:           n.server.ExitCause(),

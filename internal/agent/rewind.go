@@ -26,13 +26,7 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
 	n.tracer.StartPhase(api.StepRewind)
-	expectedEnd := n.host.Date().Add(a.Estimate)
-	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) {
-		if a.Estimate > 0 && stepUsesEstimatedWALEnd(p) {
-			p.EstimatedEnd = expectedEnd
-		}
-		t.progress.Store(&p)
-	})
+	err = n.postgres.Rewind(ctx, src, func(p postgres.Progress) { t.progress.Store(&p) })
 	if err != nil {
 		return err
 	}
@@ -52,13 +46,6 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		}
 		return n.lineage.RecordDataReplaced(src.Remote)
 	})
-}
-
-// stepUsesEstimatedWALEnd reports whether a step of a rewind shows the policy's estimate as its expected end. That
-// applies to crash recovery and the scan of the WAL, which report no progress. A step that copies files is estimated
-// from its own rate.
-func stepUsesEstimatedWALEnd(p postgres.Progress) bool {
-	return p.EstimatedEnd.IsZero() && p.TotalBytes == 0 && p.Method != stepBaseBackup
 }
 
 func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {

@@ -193,11 +193,6 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 		Detail: "acquiring the lease: this member is the best of 2 candidates and has all WAL of the previous leader"})
 	emit(0, events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: timeline, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this member is the best of 2 candidates"})
-	emit(time.Second, events.Event{Member: next, Kind: eventlog.Operation, Reason: "promote", Epoch: epoch,
-		Took: events.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
-			{Name: "take the lease", Took: events.Seconds(13 * time.Millisecond)},
-			{Name: "promote", Took: events.Seconds(87 * time.Millisecond)},
-			{Name: "prepare", Took: events.Seconds(time.Second)}}})
 	emit(2*time.Second, events.Event{Member: other, Kind: events.Follows, Other: next, Epoch: epoch, Timeline: timeline,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
 	emit(time.Minute+time.Second, events.Event{Member: last, Kind: events.Follows, Other: next, Epoch: epoch,

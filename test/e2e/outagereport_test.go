@@ -53,14 +53,14 @@ func TestOutageReport(t *testing.T) {
 		i := slices.IndexFunc(gaps, func(g rig.Gap) bool { return g.From.Before(o.Ended) && g.To.After(o.Began) })
 		require.GreaterOrEqual(t, i, 0, "%+v", o)
 		g := gaps[i]
-		t.Logf("%s from %s to %s: write outage %v, reported as %v (upper bound: %v), starting %v after the last "+
-			"write and ending %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s\nphases: %v",
-			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond), o.AtMost,
+		t.Logf("%s from %s to %s: write outage %v, reported as %v (at least %v), starting %v after the last "+
+			"write and ending %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s",
+			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond), time.Duration(o.AtLeast),
 			o.Began.Sub(g.From), g.To.Sub(o.Ended),
-			o.Cause, o.Why, o.After, o.Loss.Text, o.Phases)
+			o.Cause, o.Why, o.After, o.Loss.Text)
 		require.Less(t, o.Began.Sub(g.From), 500*time.Millisecond)
 		require.Less(t, o.Ended.Sub(g.To), 500*time.Millisecond)
-		if !o.AtMost {
+		if len(o.Missing) == 0 {
 			require.WithinDuration(t, g.From, o.Began, time.Second)
 			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "the client needs a moment to reconnect")
 		}

@@ -28,7 +28,7 @@ func (a *app) printOutages(o overview.Overview, how explainOptions) {
 		a.printHeading("Other outages (use --outage N or --all for details)")
 		for i, outage := range o.Outages {
 			if i+1 != how.outageNumber {
-				a.printLine("  %3d  %s  %s, %s", i+1, formatTime(outage.Began), outageTitle(outage),
+				a.printLine("  %3d  %s  %s, no primary for %s", i+1, formatTime(outage.Began), outageTitle(outage),
 					outageDuration(outage, o.At))
 			}
 		}
@@ -43,17 +43,17 @@ func (a *app) printOutages(o overview.Overview, how explainOptions) {
 // printOutage prints the full report of one outage.
 func (a *app) printOutage(number int, o incident.Outage, now time.Time) {
 	a.printHeading(fmt.Sprintf("Outage %d: %s", number, outageTitle(o)))
-	when := formatTime(o.Began) + ", ongoing"
+	when := "after " + formatTime(o.Began)
 	if !o.Ended.IsZero() {
-		when = formatTime(o.Began) + " to " + o.Ended.Local().Format("15:04:05")
+		when = "between " + formatTime(o.Began) + " and " + o.Ended.Local().Format("15:04:05")
 	}
 	a.printLabeledLine("Time", when)
-	a.printLabeledLine("Duration", outageDuration(o, now))
+	a.printLabeledLine("No primary", outageDuration(o, now))
+	a.printLabeledLine("Commits", o.Commits)
 	a.printLabeledLine("Cause", o.Cause)
 	a.printLabeledLine("Data loss", o.Loss.Text)
 	a.printLabeledLine("Uncertainty", o.Caveat)
 	a.printLabeledLine("Election", o.Why)
-	a.printLabeledLine("Phases", o.PhaseSummary)
 	a.printLabeledLine("Afterward", o.After)
 	a.printLabeledLine("Advice", o.Advice)
 }
@@ -71,30 +71,35 @@ func outageTitle(o incident.Outage) string {
 	switch {
 	case o.Kind == incident.KindRestart:
 		return "restart of PostgreSQL on " + o.From
+	case o.Kind == incident.KindFence:
+		return o.From + " was fenced, and resumed"
 	case o.Kind == incident.KindRestore && o.Reason == eventlog.ReasonRestoring:
 		return "restore in place"
 	case o.Kind == incident.KindRestore:
 		return "restore of a backup on " + o.To
-	case o.By != "":
-		return fmt.Sprintf("no new leader after %s, according to %s", o.From, o.By)
 	case o.To == "":
-		return "no new leader after " + o.From
-	case o.From == "":
-		return o.Kind + " to " + o.To
+		return "no primary recorded after " + o.From
+	case o.Kind == incident.KindUnknown && o.From == o.To:
+		return "interruption on " + o.From
+	case o.Kind == incident.KindUnknown:
+		return "change of primary from " + o.From + " to " + o.To
 	}
 	return o.Kind + " from " + o.From + " to " + o.To
 }
 
-// outageDuration formats how long the cluster did not accept writes.
+// outageDuration formats the bounds of the time for which the cluster had no primary.
 func outageDuration(o incident.Outage, now time.Time) string {
-	text := humanize.Duration(o.Ended.Sub(o.Began))
 	if o.Ended.IsZero() {
-		text = humanize.Duration(now.Sub(o.Began)) + " so far"
+		return "at most " + humanize.Duration(now.Sub(o.Began)) + " so far"
 	}
-	if o.AtMost {
-		text = "at most " + text
+	least, most := humanize.Duration(time.Duration(o.AtLeast)), humanize.Duration(o.Ended.Sub(o.Began))
+	switch {
+	case o.AtLeast == 0:
+		return "at most " + most
+	case least == most:
+		return most
 	}
-	return text
+	return least + " to " + most
 }
 
 // formatTime formats t in the local time zone.

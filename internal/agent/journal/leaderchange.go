@@ -20,7 +20,7 @@ func classifyTakeover(m CycleSnapshot, last events.PreviousLeader) takeover {
 	request := m.Cluster.Failover
 	requested := request.Requested() && request.ScheduledAt.Before(m.wallTime)
 	// A Patroni leader does not record the end of its WAL, so its missing key is the only sign of a handover.
-	handedOver := last.Complete || last.Epoch == 0 && requested && request.Leader == last.Member
+	handedOver := last.Complete && last.HandedOver || last.Epoch == 0 && requested && request.Leader == last.Member
 	switch {
 	case last.RestoredTo != "":
 		return takeover{cause: "the new leader was restored from a backup"}
@@ -32,6 +32,8 @@ func classifyTakeover(m CycleSnapshot, last events.PreviousLeader) takeover {
 		return takeover{isSwitchover: true, cause: "the old leader shut down PostgreSQL and released the lease"}
 	case requested && request.Candidate == m.Self.Name:
 		return takeover{cause: "requested by an operator"}
+	case last.Complete:
+		return takeover{cause: "the old leader stopped PostgreSQL and released the lease without naming a successor"}
 	case last.Released:
 		return takeover{cause: "the old leader released the lease without handing over all of its WAL"}
 	case last.Epoch == 0:
@@ -44,7 +46,7 @@ func classifyTakeover(m CycleSnapshot, last events.PreviousLeader) takeover {
 
 // logLeaderChange logs a failover or a switchover if e records that this node accepts writes in place of another member.
 //
-// The outage is measured from when the old leader was last known to accept writes, so it is an upper bound.
+// The time without a primary is measured from when the old leader was last known to be one, so it is an upper bound.
 // `pgregent explain` narrows it with the old leader's events.
 func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 	if e.Kind != events.BecamePrimary || e.Last == nil || e.Last.Member == "" || e.Last.Member == e.Member {
@@ -59,8 +61,11 @@ func logLeaderChange(log *slog.Logger, e events.Event, t takeover) {
 		loss = fmt.Sprintf("the commits after the target of the restore in place (%s); since the restore: %s", t.restoreTarget, loss)
 	}
 	args := []any{
-		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_outage", outage,
+		"old_leader", e.Last.Member, "new_leader", e.Member, "cause", t.cause, "max_time_without_primary", outage,
 		"data_loss", loss, "timeline", uint32(e.Timeline), "epoch", e.Epoch,
+	}
+	if e.CommitsWait {
+		args = append(args, "commits", "waiting for a synchronous standby")
 	}
 	if t.isSwitchover {
 		log.Info("switchover completed", args...)

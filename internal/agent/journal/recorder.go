@@ -2,7 +2,6 @@ package journal
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -10,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -33,7 +31,6 @@ type recorder struct {
 	noLeaderRecorded   bool              // the absence of a leader has been recorded
 	followsRemote      bool              // it has been recorded that the cluster is a standby cluster
 	lastReason         policy.Reason     // reason of the last decision
-	historyKeyVersion  uint64            // the version of the history key last processed
 	lastRestore        cluster.Restore   // the record of a restore in place as last seen
 	decisionCount      int               // decisions recorded since the last steady state
 }
@@ -54,8 +51,6 @@ type recorderState struct {
 	MayHaveBeenWritable bool `json:"may_have_been_writable,omitempty"`
 	// PatroniLastSeenAt is when a Patroni member was last present.
 	PatroniLastSeenAt time.Time `json:"patroni_last_seen_at,omitzero"`
-	// LastHistoryEntryAt is the time of the newest known entry of the history key.
-	LastHistoryEntryAt time.Time `json:"last_history_entry_at,omitzero"`
 }
 
 // CycleSnapshot is what the recorder receives from one HA cycle.
@@ -63,7 +58,6 @@ type CycleSnapshot struct {
 	policy.View
 	policy.Config
 	Decision             policy.Decision
-	EndedTransition      *api.Transition
 	LeaseRecord          lease.Record  // the lease record as last read; zero if there is none
 	LastReplayedCommitAt time.Time     // commit time of the last transaction replayed here
 	ExitReason           string        // why PostgreSQL exited, according to its log
@@ -124,7 +118,6 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
 	r.recordCommitsResumed(m)
-	r.recordPromotions(m)
 	r.recordRestoreOutcome(m)
 	followsRemote := m.Dynamic.StandbyCluster && r.WritableEpoch == 0
 	if followsRemote && !r.followsRemote {
@@ -146,10 +139,6 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 		r.recordObservedLeaderChange(m)
 	}
 	r.recordDecision(m)
-	if op := m.EndedTransition; op != nil && op.Kind != "repoint" {
-		r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Kind: eventlog.Operation, Reason: op.Kind,
-			Epoch: op.Epoch, Took: roundSeconds(op.Took), Phases: roundedPhases(op)})
-	}
 	return r.cycleEvents
 }
 
@@ -165,18 +154,6 @@ const (
 	maxDetailBytes       = 400 // limit of an event's Detail
 	maxRecordedDecisions = 8   // limit between two steady states
 )
-
-func roundSeconds(s events.Seconds) events.Seconds {
-	return events.Seconds(time.Duration(s).Round(time.Millisecond))
-}
-
-func roundedPhases(op *api.Transition) []events.Phase {
-	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxRecordedDecisions)])
-	for i := range phases {
-		phases[i].Took = roundSeconds(phases[i].Took)
-	}
-	return phases
-}
 
 // recordWritesStarted records that this node has started to accept writes.
 func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
@@ -215,7 +192,7 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	r.WritableEpoch, r.WasLeader, r.noLeaderRecorded, r.stopCause, r.acquisitionEvent, r.Divergence = m.Lease.Epoch, true, false, nil, nil, nil
 	r.lastLeader = observedLeader{name: r.memberName, epoch: m.Lease.Epoch}
 	r.commitsWaitedAt = time.Time{}
-	if m.CommitsWait && c.earliestAt != 0 {
+	if e.CommitsWait = m.CommitsWait && c.earliestAt != 0; e.CommitsWait {
 		r.commitsWaitedAt = e.At
 	}
 	r.emit(e)
@@ -253,6 +230,9 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	case c.exitedCleanly && !c.stopWasRequested:
 		e = events.Event{Reason: eventlog.ReasonShutDown, Detail: "PostgreSQL was stopped or restarted outside pgregent, for example with pg_ctl"}
 	}
+	if e.Reason == string(policy.ReasonDeadline) && m.Store.Failed {
+		e.Reason, e.Detail = string(policy.ReasonDCSUnreachable), "this node could not reach the DCS to renew its lease, so PostgreSQL was fenced"
+	}
 	e.Kind, e.At, e.Epoch = events.StoppedWrites, m.wallTimeOf(c.latestAt), r.WritableEpoch
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		// Only the previous run of the agent saw the server accept writes.
@@ -280,6 +260,8 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 			last.RestoredTo = cmp.Or(restore.Target, "the end of the restored WAL")
 		}
 		last.Crashed = last.Released && m.Lease.Metadata.Crashed
+		// A leader that lost the DCS also shuts down cleanly and releases the lease later, but it names no successor.
+		last.HandedOver = last.Released && !last.Crashed && m.Lease.Metadata.Target != ""
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.wallTime.Sub(r.PatroniLastSeenAt) < time.Hour
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.LeaseRecord.Epoch
@@ -383,28 +365,6 @@ func (r *recorder) detectExternalDataReplacement(m CycleSnapshot) *events.Diverg
 	}
 	return &events.Divergence{End: r.WritableWALEnd, Recloned: true}
 }
-
-// recordPromotions records the new entries of the history key.
-func (r *recorder) recordPromotions(m CycleSnapshot) {
-	key := m.Cluster.History
-	if key.Version == r.historyKeyVersion || key.Err != nil {
-		return
-	}
-	r.historyKeyVersion = key.Version
-	lines := key.Lines[max(0, len(key.Lines)-maxImportedPromotions):]
-	for i, l := range lines {
-		at, err := time.Parse(time.RFC3339Nano, l.At)
-		filled := i+1 < len(lines) && lines[i+1].At == l.At // the next leader added this entry later, with its own time
-		if err == nil && l.NewLeader != "" && at.After(r.LastHistoryEntryAt) && !filled {
-			r.LastHistoryEntryAt = at
-			r.emit(events.Event{At: m.wallTime.Round(time.Millisecond), Began: at, Kind: eventlog.Promoted,
-				Other: l.NewLeader, Timeline: timelineStartedBy(m, l)})
-		}
-	}
-}
-
-// maxImportedPromotions is how many promotions a joining member reads from the history key.
-const maxImportedPromotions = 100
 
 // promotedAt returns when the leader in e was promoted according to the history key, or the zero time if it has no
 // entry.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
@@ -72,5 +73,19 @@ func TestDCSOutageExcludesStall(t *testing.T) {
 			}
 			require.Equal(t, c.want, got)
 		})
+	}
+}
+
+// A leader that lost the DCS also shuts down cleanly and releases the lease with all of its WAL, but names no successor.
+func TestOnlyHandoverIsSwitchover(t *testing.T) {
+	for target, want := range map[string]bool{"b": true, "": false} {
+		r := recorder{memberName: "b"}
+		m := cycleAt(100)
+		m.LeaseRecord = lease.Record{Holder: "a", Epoch: 1, State: lease.StateReleased}
+		m.Lease.Metadata.Target = target
+		r.rememberActionDetails(m, policy.Acquire{})
+		last := *r.acquisitionEvent.Last
+		last.Complete = true
+		require.Equal(t, want, classifyTakeover(m, last).isSwitchover, target)
 	}
 }

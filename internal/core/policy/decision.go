@@ -207,8 +207,7 @@ type (
 	Rewind struct {
 		Member        string
 		Fork          wal.Position
-		MaxBackupSize uint64        // 0: always pg_rewind
-		Estimate      time.Duration // expected duration of the task with pg_rewind; 0: short or unknown
+		MaxBackupSize uint64 // 0: always pg_rewind
 	}
 	// StartPrimary starts PostgreSQL as primary on its current timeline, under the open epoch. After a bootstrap it
 	// also creates the users.

@@ -22,8 +22,8 @@ const (
 	maxBackupInPlaceOfRewind = 16 << 30
 )
 
-// withRewindEstimates adds to a rewind its expected duration, and the size of the source up to which a base backup is
-// faster. It returns a description of the plan, which is empty for a short rewind.
+// withRewindEstimates adds to a rewind the size of the source up to which a base backup is expected to be faster. It returns
+// a description of the plan, which is empty for a short rewind. That gives no duration, which depends on the load of the disk.
 func withRewindEstimates(v View, a Rewind) (Rewind, string) {
 	// The rewind starts at the last checkpoint before the fork. If the redo point lies after the fork, that checkpoint is
 	// unknown, and the estimate is too low.
@@ -32,19 +32,17 @@ func withRewindEstimates(v View, a Rewind) (Rewind, string) {
 		return a, ""
 	}
 	step := time.Duration(float64(v.Server.Branch.End.LSN-start) / (1 << 30) * float64(rewindStepPerGB))
-	untilStart := step
+	total := 2 * step // pg_rewind and the replay
 	if !v.Server.CleanStop {
-		untilStart += step
+		total += step
 	}
-	total := untilStart + step
 	if total < minRewindToAvoid {
 		return a, ""
 	}
-	a.Estimate = untilStart
-	detail := fmt.Sprintf("; rejoining with pg_rewind takes about %v", total.Round(time.Second))
+	detail := fmt.Sprintf("; pg_rewind has to read at least %d MB of WAL", (v.Server.Branch.End.LSN-start)>>20)
 	if mayCloneInsteadOfRewind(v) {
 		a.MaxBackupSize = uint64(min(total.Seconds()/backupPerGB.Seconds()*(1<<30), maxBackupInPlaceOfRewind))
-		detail += fmt.Sprintf(", and a base backup is faster up to %d MB of data", a.MaxBackupSize>>20)
+		detail += fmt.Sprintf(", so a base backup is preferred up to %d MB of data", a.MaxBackupSize>>20)
 	}
 	return a, detail
 }

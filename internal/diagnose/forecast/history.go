@@ -40,7 +40,7 @@ func (h History) LeaderSince(leader string) (since time.Time, why string) {
 		since = l.From
 	}
 	for _, o := range h.Outages {
-		if o.To == leader && o.Ended.Add(-time.Duration(o.StandbyWait)).Equal(since) {
+		if o.To == leader && o.Ended.Equal(since) {
 			why = o.Why
 		}
 	}

@@ -5,51 +5,36 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// unreachableLeader describes what member by knows when it reaches neither the leader nor the DCS. ok reports whether
-// that is enough to presume that no member accepts writes.
-func (s *clusterView) unreachableLeader(by string, now time.Time) (u incident.UnreachableLeader, ok bool) {
+// leaderUnreachableSince reports whether member by has reached neither the DCS nor the leader for so long that it no longer shows
+// a leader. since is the last contact with that leader.
+func (s *clusterView) leaderUnreachableSince(by string, now time.Time) (since time.Time, ok bool) {
 	leader := s.Leader.Name
 	if err := s.statusOf(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
-		return u, false
+		return since, false
 	}
-	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
-		return u, false
+	// In a standby cluster, the remote cluster accepts the writes, as before.
+	if s.Config.StandbyCluster || slices.ContainsFunc(s.statuses, acceptsWrites) {
+		return since, false
 	}
-	u = incident.UnreachableLeader{By: by, Leader: leader, LastSeen: s.lastContactWith(leader)}
-	streams := false // a member still streams, or has not noticed the failure yet
-	for _, a := range s.statuses {
-		switch {
-		case a.Err != nil && a.Member != leader:
-			u.Unreachable = append(u.Unreachable, a.Member)
-		case a.Err != nil:
-		case acceptsWrites(a):
-			return u, false
-		case a.Status.ReplicationState == cluster.ReplicationStreaming:
-			streams = true
-		}
-		if p := a.Status.Pgregent; a.Err == nil && a.Member == by && p != nil {
-			u.Store = now.Add(-time.Duration(p.DCSAge * float64(time.Second)))
-		}
+	since = s.lastContactWith(leader)
+	if own := s.statusOf(by).Status.Pgregent; since.IsZero() && own != nil { // No contact since this agent started.
+		since = now.Add(-time.Duration(own.DCSAge * float64(time.Second)))
 	}
-	if u.LastSeen.IsZero() { // No contact since this agent started. Use the last DCS read.
-		u.LastSeen = u.Store
-	}
-	m, _ := s.Member(leader)
-	ends := !s.Config.Pause && m.Pgregent != ""
-	if ends {
-		u.Lease = u.LastSeen.Add(s.Config.TTL)
-	}
+	streams := slices.ContainsFunc(s.statuses, func(a api.PollResult) bool { // or has not noticed the failure yet
+		return a.Err == nil && a.Status.ReplicationState == cluster.ReplicationStreaming
+	})
 	// A leader in failsafe mode keeps requesting grants, which counts as contact.
 	if streams {
-		return u, ends && !now.Before(u.Lease)
+		m, _ := s.Member(leader)
+		isFenced := !s.Config.Pause && m.Pgregent != ""
+		return since, isFenced && now.Sub(since) >= s.Config.TTL
 	}
-	return u, now.Sub(u.LastSeen) > s.Config.LoopWait+api.PeerTimeout
+	return since, now.Sub(since) > s.Config.LoopWait+api.PeerTimeout
 }
 
 // acceptsWrites reports whether a member says that it accepts writes.
@@ -67,18 +52,16 @@ func (s *clusterView) correctForDCSOutage(o *overview.Overview) {
 		s.showNewLeader(o, s.statuses[other].Member)
 		return
 	}
-	u, ok := s.unreachableLeader(o.By, o.At)
+	since, ok := s.leaderUnreachableSince(o.By, o.At)
 	if !ok {
 		return
 	}
-	o.Leaderships, o.Outages = u.AddPresumedOutage(o.Leaderships, o.Outages, o.At)
-	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
 	o.Leader, o.Since, o.Why = "", time.Time{}, ""
 	o.Commits = "none, because " + o.By + " cannot reach a leader"
 	o.FailoverForecast = msgNoFailoverWithoutDCS
 	o.Summary = fmt.Sprintf("No member is known to accept writes: %s has been unable to reach the DCS or the last "+
 		"leader, %s, since about %s",
-		o.By, u.Leader, o.Outages[0].Began.Format("15:04:05 MST"))
+		o.By, s.Leader.Name, since.Format("15:04:05 MST"))
 }
 
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.

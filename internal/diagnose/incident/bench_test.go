@@ -30,7 +30,6 @@ func eventsFor(leaders int) (all []events.Event) {
 		emit(events.Event{Member: next, Kind: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
 			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, LastSeen: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
-		emit(events.Event{Member: next, Kind: eventlog.Operation, Took: events.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
 				emit(events.Event{Member: name, Kind: events.Follows, Other: next, Epoch: epoch, Timeline: on,

@@ -2,7 +2,6 @@ package incident
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,21 +15,6 @@ func replaceThisNodeWithName(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node has", member+" had", "this node", member).Replace(text)
 }
 
-// explainLeaderChoice explains the choice of a leader that recorded no event, from the decision of a member that
-// deferred to it. It returns "" if there is no such decision.
-func explainLeaderChoice(next term, decisions []Decision) (why string) {
-	for _, n := range decisions {
-		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
-		if n.Reason == reasonNotBest && n.Member != next.member && slices.Contains(words, next.member) {
-			why = fmt.Sprintf("%s deferred to it (%s)", n.Member, replaceThisNodeWithName(n.Member, n.Detail))
-		}
-	}
-	return why
-}
-
-// reasonNotBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
-const reasonNotBest = "not-best"
-
 // formatOccurrences formats a number of occurrences.
 func formatOccurrences(n int) string {
 	if n == 1 {
@@ -41,29 +25,11 @@ func formatOccurrences(n int) string {
 
 func formatTimeOfDay(t time.Time) string { return t.Format(time.TimeOnly) }
 
-// describeTermEnd describes why a member stopped accepting writes.
-func (h *history) describeTermEnd(t term) string {
-	if e := t.endEvent; e != nil && e.Reason != eventlog.ReasonLost {
-		return replaceThisNodeWithName(t.member, e.Detail)
-	}
-	if h.findLogGap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
-		return fmt.Sprintf("unknown; %s was last seen at %s, and its event log for that time is missing",
-			t.member, formatTimeOfDay(t.until.earliest()))
-	}
-	for e := range h.eventsSince(t.until.lowerBound, events.Started) {
-		if e.Member == t.member && e.Last != nil && e.At.After(t.until.lowerBound) {
-			return fmt.Sprintf("the host of %s failed, or all of its processes were killed; its agent restarted at %s",
-				t.member, formatTimeOfDay(e.At))
-		}
-	}
-	return fmt.Sprintf("%s became unreachable and recorded no cause; it was last seen at %s", t.member, formatTimeOfDay(t.until.earliest()))
-}
-
 // nextRoleEvent returns the member's first Follows or BecamePrimary event after term t, or nil if that is unknown.
 func (h *history) nextRoleEvent(t term) *events.Event {
-	for e := range h.eventsSince(t.until.at, events.Follows, events.BecamePrimary) {
-		if e.Member == t.member && e.At.After(t.until.at) {
-			if h.findLogGap(t.member, t.until.at, e.At) != nil {
+	for e := range h.eventsSince(later(t.from, t.until), events.Follows, events.BecamePrimary) {
+		if e.Member == t.member && e.At.After(t.from) && e != t.startEvent {
+			if h.findLogGap(t.member, t.until, e.At) != nil {
 				return nil // An earlier event may be lost in the gap.
 			}
 			return e
@@ -80,41 +46,25 @@ func (h *history) rejoinEvent(t term) *events.Event {
 	return nil
 }
 
-// rejoinEventAfterLogGap returns the member's first Follows event after both the term and a gap in its log, or nil.
-func (h *history) rejoinEventAfterLogGap(t term) *events.Event {
-	for e := range h.eventsSince(t.until.at, events.Follows) {
-		if e.Member == t.member && h.findLogGap(t.member, t.until.at, e.At) != nil {
-			return e
-		}
-	}
-	return nil
-}
-
 // describePreviousLeaderRejoin describes whether the previous leader has rejoined, and what became of its diverged WAL.
 func (h *history) describePreviousLeaderRejoin(last, next term) string {
-	e := h.rejoinEvent(last)
-	switch {
-	case last.member == next.member:
+	if last.member == next.member {
 		return ""
-	case e == nil:
-		if e := h.rejoinEventAfterLogGap(last); e != nil {
-			return fmt.Sprintf("%s rejoined as a replica of %s at %s; whether it had diverged WAL is unknown, "+
-				"because its earlier events are missing",
-				e.Member, e.Other, formatTimeOfDay(e.At))
-		}
-		return fmt.Sprintf("%s is not known to have rejoined", last.member)
-	case e.Divergence.Restored:
-		return fmt.Sprintf("%s rejoined as a replica of %s at %s; a restore in place had replaced its data", e.Member,
-			e.Other, formatTimeOfDay(e.At))
-	case e.Divergence.Recloned:
-		return fmt.Sprintf("%s rejoined as a replica of %s at %s; it was reinitialized, and its old data directory "+
-			"was preserved", e.Member,
-			e.Other, formatTimeOfDay(e.At))
-	case e.Divergence.Bytes > 0:
-		return fmt.Sprintf("%s rejoined as a replica of %s at %s; %d bytes of diverged WAL were saved in %s", e.Member,
-			e.Other, formatTimeOfDay(e.At), e.Divergence.Bytes, e.Divergence.SavedTo)
 	}
-	return fmt.Sprintf("%s rejoined as a replica of %s at %s, with no diverged WAL", e.Member, e.Other, formatTimeOfDay(e.At))
+	e := h.rejoinEvent(last)
+	if e == nil {
+		return fmt.Sprintf("there is no record that %s rejoined", last.member)
+	}
+	rejoined := fmt.Sprintf("%s rejoined as a replica of %s at %s", e.Member, e.Other, formatTimeOfDay(e.At))
+	switch d := e.Divergence; {
+	case d.Restored:
+		return rejoined + "; a restore in place had replaced its data"
+	case d.Recloned:
+		return rejoined + "; it was reinitialized, and its old data directory was preserved"
+	case d.Bytes > 0:
+		return fmt.Sprintf("%s; %d bytes of diverged WAL were saved in %s", rejoined, d.Bytes, d.SavedTo)
+	}
+	return rejoined + ", with no diverged WAL"
 }
 
 // bytesBeyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It
@@ -155,13 +105,23 @@ func withSubscriptionLoss(loss Loss, last events.PreviousLeader) Loss {
 	return loss
 }
 
-// assessLoss describes the commits that the next leader lacked.
-func (h *history) assessLoss(last, next term) Loss {
-	if n := h.minUnrecordedLeaders(last, next); n > 0 {
-		return Loss{Text: fmt.Sprintf("unknown; the lease was acquired %s in between by members that did not record it", formatOccurrences(n))}
+// assessLoss describes the commits that were lost in the outage o.
+func (h *history) assessLoss(o Outage, last, next term) Loss {
+	if o.UnrecordedLeaders > 0 {
+		return Loss{Text: "unknown; another member may have been the primary in between"}
 	}
-	for e := range h.eventsSince(last.until.earliest().Add(-outageMargin), eventlog.StandbyCluster, events.BecamePrimary) {
-		if e.At.After(next.from.at) {
+	loss := h.lossOfPreviousLeader(last, next)
+	if o.Patroni && loss.Certain {
+		loss.Certain = false
+		loss.Text += "; commits on a Patroni member in between are not counted"
+	}
+	return loss
+}
+
+// lossOfPreviousLeader describes the commits of last that next lacked.
+func (h *history) lossOfPreviousLeader(last, next term) Loss {
+	for e := range h.eventsSince(last.until.Add(-outageMargin), eventlog.StandbyCluster, events.BecamePrimary) {
+		if e.At.After(next.from) {
 			break
 		}
 		if e.Kind == eventlog.StandbyCluster {
@@ -172,11 +132,14 @@ func (h *history) assessLoss(last, next term) Loss {
 		return loss
 	}
 	if last.member == next.member {
+		if last.recordedStop() == nil { // Its disk may have been returned to a snapshot without any member noticing.
+			return Loss{Text: fmt.Sprintf("none detected; %s continued with the data directory that it found", next.member)}
+		}
 		return Loss{Certain: true, Text: fmt.Sprintf("none; %s continued with its own data", next.member)}
 	}
 	l, rejoin := predecessorAsRecordedByNext(last, next), h.rejoinEvent(last)
 	from := l.From
-	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
+	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.includes(rejoin.Other, rejoin.Epoch, 0) {
 		// The next leader did not record where its own WAL begins. Use the position at which the previous leader found
 		// its WAL to diverge.
 		from = rejoin.Divergence.Fork
@@ -215,7 +178,7 @@ func (h *history) assessLoss(last, next term) Loss {
 		return Loss{Text: fmt.Sprintf("unknown; %s rejoined, but there is no record of which of its commits %s lacked",
 			last.member, next.member)}
 	}
-	if h.rejoinEventAfterLogGap(last) != nil {
+	if h.findLogGap(last.member, last.until, h.now) != nil || last.lastEpoch == 0 {
 		return Loss{Text: fmt.Sprintf("unknown; the events of %s that would show whether %s lacked any commits are missing",
 			last.member, next.member)}
 	}

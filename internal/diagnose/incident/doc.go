@@ -1,7 +1,8 @@
-// Package incident builds incident reports from the members' event logs: which member was the leader when, how long the
-// cluster accepted no writes, why, and what was lost.
+// Package incident builds incident reports from the members' event logs: which member was the primary when, how long the
+// cluster had none, why, and what was lost.
 //
-// Each member records its own actions and observations, using its own clock. No single log is complete, because a
-// member records nothing while it is down. A report therefore merges the logs of all members and states how certain
-// each conclusion is. [Reconstruct] is the entry point.
+// Each member records its own actions and observations, using its own clock. No log is complete: a member records
+// nothing while it is down, its log can be lost or rolled back, and Patroni keeps none. A report therefore gives an outage
+// as the bounds that the events prove, gives a cause only if a member recorded it, and names the members whose events are
+// missing. [Reconstruct] is the entry point.
 package incident

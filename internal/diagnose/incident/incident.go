@@ -15,7 +15,7 @@ const (
 	KindEventsMissing = "events-missing" // a member's events are missing; only other members' events cover that time
 	KindDCSOutage     = "dcs-outage"     // members could not reach the DCS
 	KindPaused        = "paused"         // the cluster was paused
-	KindMemberAbsent  = "absent"         // a member was absent
+	KindMemberAbsent  = "absent"         // a member had no key in the DCS
 )
 
 // Incident describes a notable interval that is not itself an outage.
@@ -45,7 +45,8 @@ func Find(all []events.Event, now time.Time) (incidents []Incident) {
 			Text: fmt.Sprintf("the events of %s %s are lost or corrupt, so this report may be incomplete", e.Member, when)})
 	}
 	for _, a := range h.findMemberAbsences() {
-		a.Text = fmt.Sprintf("%s was absent %s", a.Members[0], formatInterval(a.From, a.Until))
+		// A member's key outlives the member until it expires, so the DCS does not show when the member failed.
+		a.Text = fmt.Sprintf("%s was absent from the DCS %s; it may have been down earlier", a.Members[0], formatInterval(a.From, a.Until))
 		incidents = append(incidents, a)
 	}
 	for _, s := range h.dcsIncidents {
@@ -87,11 +88,10 @@ func (r Incident) overlap(from, until time.Time) time.Duration {
 	return max(until.Sub(from), 0)
 }
 
-// findLogGap returns an event that marks a gap in member's log between from and to, or nil. An empty member matches all
-// members.
+// findLogGap returns an event that marks a gap in member's log between from and to, or nil.
 func (h *history) findLogGap(member string, from, to time.Time) *events.Event {
 	for _, e := range h.logGaps {
-		if (e.Member == member || member == "") && e.At.After(from) && e.Since.Before(to) {
+		if e.Member == member && e.At.After(from) && e.Since.Before(to) {
 			return e
 		}
 	}
@@ -146,6 +146,9 @@ func (h *history) findMemberAbsences() (all []Incident) {
 	return all
 }
 
+// maxClockSkew is the assumed bound on the difference between members' clocks.
+const maxClockSkew = 2 * time.Second
+
 // findPauses returns the intervals in which the cluster was paused. Each member records the start and the end of a
 // pause, and records the start again after its agent restarts.
 func (h *history) findPauses() (all []Incident) {
@@ -174,15 +177,15 @@ func (h *history) findPauses() (all []Incident) {
 	return all
 }
 
-// describePausesAndDCSOutages returns a clause about pauses and DCS outages that caused or prolonged the outage.
-func (h *history) describePausesAndDCSOutages(o Outage, until time.Time) (text string) {
+// describePausesAndDCSOutages returns a clause about the pauses and DCS outages that were recorded during an outage.
+func (h *history) describePausesAndDCSOutages(from, until time.Time) (text string) {
 	for _, p := range h.pauseIncidents {
-		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= outageMargin {
+		if p.overlap(from, until) >= outageMargin {
 			text += "; the cluster was paused " + p.timeRange() + ", which disables automatic restart and failover"
 		}
 	}
 	for _, s := range h.dcsIncidents {
-		if o.Kind != KindSwitchover && s.overlap(o.Began.Add(-outageMargin), until) >= outageMargin {
+		if s.overlap(from.Add(-outageMargin), until) >= outageMargin {
 			text += fmt.Sprintf("; %s could not reach the DCS %s", strings.Join(s.Members, ", "), s.timeRange())
 		}
 	}
@@ -194,28 +197,4 @@ func (r Incident) timeRange() string {
 		return "from " + formatTimeOfDay(r.From) + " until now"
 	}
 	return "from " + formatTimeOfDay(r.From) + " to " + formatTimeOfDay(r.Until)
-}
-
-// splitDetectionPhase splits the first phase of an outage, the time before the next leader acted, into pauses, DCS outages
-// and the rest.
-func (h *history) splitDetectionPhase(o Outage) []events.Phase {
-	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
-		return o.Phases
-	}
-	rest := time.Duration(o.Phases[0].Took)
-	until := o.Began.Add(rest)
-	var phases []events.Phase
-	wait := func(name string, all []Incident, counts func(Incident) bool) {
-		for _, r := range all {
-			if took := min(r.overlap(o.Began, until), rest); took > 0 && counts(r) {
-				phases, rest = append(phases, events.Phase{Name: name, Took: events.Seconds(took)}), rest-took
-			}
-		}
-	}
-	wait(PhasePaused, h.pauseIncidents, func(Incident) bool { return true })
-	wait(PhaseStore, h.dcsIncidents, func(r Incident) bool { return slices.Contains(r.Members, o.To) })
-	if rest > 0 {
-		phases = append(phases, events.Phase{Name: PhaseNotice, Took: events.Seconds(rest)})
-	}
-	return append(phases, o.Phases[1:]...)
 }

@@ -26,8 +26,9 @@ func TestReportWithLogGap(t *testing.T) {
 	require.Len(t, leaders, 3)
 	require.True(t, leaders[0].ApproximateStart, "the start of its term is unknown")
 	require.Len(t, outages, 2)
-	require.True(t, outages[0].AtMost)
-	require.Equal(t, "unknown; a was last seen at 03:03:40, and its event log for that time is missing",
+	require.Zero(t, outages[0].AtLeast)
+	require.Equal(t, []string{"a"}, outages[0].Missing)
+	require.Equal(t, "not recorded; a was last known to be the primary at 03:03:40",
 		outages[1].Cause)
 	require.False(t, outages[1].Loss.Certain)
 
@@ -50,7 +51,7 @@ func TestLossWithGap(t *testing.T) {
 	require.Len(t, outages, 1)
 	require.Equal(t, "unknown; the events of a that would show whether b lacked any commits are missing",
 		outages[0].Loss.Text)
-	require.Contains(t, outages[0].After, "a rejoined as a replica of b at 03:04:31; whether it had diverged WAL is unknown")
+	require.Equal(t, "there is no record that a rejoined", outages[0].After)
 }
 
 // The members' events about DCS outages and pauses are merged.
@@ -80,8 +81,8 @@ func TestIncidents(t *testing.T) {
 		"the cluster was paused from 2026-05-04 03:05:20 UTC to 2026-05-04 03:06:20 UTC",
 		"a could not reach the DCS from 2026-05-04 03:03:40 UTC to 2026-05-04 03:03:50 UTC",
 		"a, b could not reach the DCS from 2026-05-04 03:02:10 UTC to 2026-05-04 03:02:31 UTC",
-		"a was absent from 2026-05-04 03:02:03 UTC to 2026-05-04 03:02:07 UTC",
-		"c was absent from 2026-05-04 03:02:01 UTC to 2026-05-04 03:02:05 UTC",
+		"a was absent from the DCS from 2026-05-04 03:02:03 UTC to 2026-05-04 03:02:07 UTC; it may have been down earlier",
+		"c was absent from the DCS from 2026-05-04 03:02:01 UTC to 2026-05-04 03:02:05 UTC; it may have been down earlier",
 	}, texts)
 }
 

@@ -2,207 +2,218 @@ package incident
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
-// outageBetween describes the interval between two terms. The argument next is nil if no member has taken over yet.
-func (h *history) outageBetween(last term, next *term) Outage {
-	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.isPrecise(), From: last.member,
-		Cause: h.describeTermEnd(last), Reason: last.endReason()}
-	if next == nil {
-		o.Patroni = last.mayIncludePatroni
-		o.AtMost, o.Caveat = o.AtMost || o.Patroni, describeUnrecordedLeaders(o)
-		o.Loss = Loss{Text: "unknown until writes resume"}
-		h.explainRestoreInPlace(&o, last, nil)
-		o.Decisions = h.decisionsAround(o.Began, h.now)
-		o.Cause += h.describePausesAndDCSOutages(o, h.now)
-		return o
-	}
-	o.Ended, o.To = next.from.at, next.member
-	if o.Began.After(o.Ended) { // Both members accepted writes for a while.
-		o.Began = o.Ended
-	}
-	o.UnrecordedLeaders, o.Patroni = h.minUnrecordedLeaders(last, *next), patroniMayHaveBeenLeader(last, *next)
-	o.Caveat = describeUnrecordedLeaders(o)
-	o.AtMost = o.AtMost || !next.from.isPrecise() || o.UnrecordedLeaders > 0 || o.Patroni || h.mayHaveResumedWrites(last, *next)
-	o.Kind = h.classifyOutage(last, *next)
-	if e := next.startEvent; e != nil && o.Kind != KindRestart {
-		o.Why = replaceThisNodeWithName(e.Member, e.Detail)
-	}
-	o.Loss, o.After = h.assessLoss(last, *next), h.describePreviousLeaderRejoin(last, *next)
-	if why := h.whyPreviousLeaderUnknown(last, *next, o); why != "" {
-		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
-		o.Loss = Loss{Text: "unknown; " + why}
-	}
-	h.explainRestoreInPlace(&o, last, next)
-	if e := next.startEvent; e != nil && e.Last != nil && e.Last.RestoredTo != "" {
-		// However the last leader stopped, its successor did not continue with its data.
-		o.Kind = KindRestore
-		o.Why = replaceThisNodeWithName(e.Member, e.Detail)
-		o.Loss = Loss{Text: fmt.Sprintf("any commits after the recovery target (%s), because %s was restored from a backup",
-			e.Last.RestoredTo, o.To)}
-	}
-	if e := next.startEvent; e != nil && e.Last != nil && len(e.Last.UnreadySlots) > 0 {
-		o.Loss.Slots = e.Last.UnreadySlots
-		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
-			o.To, strings.Join(o.Loss.Slots, ", "))
-	}
-	if e := next.startEvent; e != nil && e.Last != nil {
-		o.Loss = withSubscriptionLoss(o.Loss, *e.Last)
-	}
-	o.Decisions = h.decisionsAround(o.Began, o.Ended)
-	if next.startEvent == nil && o.Kind != KindRestart {
-		o.Why = explainLeaderChoice(*next, o.Decisions)
-	}
-	if o.Cause != "" {
-		o.Cause += h.describePausesAndDCSOutages(o, o.Ended)
-	}
-	for e := range h.eventsSince(o.Ended, eventlog.Operation) {
-		if e.Member == next.member {
-			if !e.At.Add(time.Duration(-e.Took)).After(o.Ended) {
-				o.Phases = clipPhasesToOutage(o, *e)
-				o.Phases = h.splitDetectionPhase(o)
-			}
-			break // later operations began after the outage
-		}
-	}
-	o.Released = predecessorAsRecordedByNext(last, *next).Released
-	h.extendBySyncStandbyWait(&o, *next)
+// outageAfter describes the time after a term that no recorded term has followed yet.
+func (h *history) outageAfter(last term) Outage {
+	o := h.newOutage(last, h.now)
+	o.Kind, o.Loss = KindVacancy, Loss{Text: "unknown until writes resume"}
+	h.explainRestoreInPlace(&o, last, nil)
+	o.Caveat = describeMissingEvents(o)
 	return o
 }
 
-// extendBySyncStandbyWait extends an outage by the time for which the next leader's commits waited for a synchronous
-// standby.
-func (h *history) extendBySyncStandbyWait(o *Outage, next term) {
-	for e := range h.eventsSince(o.Ended, eventlog.CommitsResumed, events.BecamePrimary, events.StoppedWrites) {
-		if e.Member != next.member || e == next.startEvent {
+// outageBetween describes the interval between two terms.
+func (h *history) outageBetween(last, next term) Outage {
+	o := h.newOutage(last, next.from)
+	o.Ended, o.To = next.from, next.member
+	if next.startEvent == nil && !slices.Contains(o.Missing, next.member) {
+		o.Missing = append(o.Missing, next.member)
+	}
+	o.UnrecordedLeaders, o.Patroni = h.countUnrecordedLeaders(last, next), patroniMayHaveBeenLeader(last, next)
+	if isDirect := o.UnrecordedLeaders == 0 && !o.Patroni; isDirect && h.wasMonitoredBetween(last, next) {
+		o.AtLeast = events.Seconds(max(next.startEvent.Since.Sub(last.endEvent.At), 0))
+	}
+	o.Kind = classifyOutage(last, next)
+	if last.member != next.member && next.startEvent != nil {
+		o.Why = replaceThisNodeWithName(next.member, next.startEvent.Detail)
+	}
+	o.Loss, o.After = h.assessLoss(o, last, next), h.describePreviousLeaderRejoin(last, next)
+	h.explainRestoreInPlace(&o, last, &next)
+	l := next.acquisition()
+	if l.RolledBack != "" {
+		o.Cause += fmt.Sprintf("; the data directory of %s had been rolled back", l.RolledBack)
+	}
+	if l.RestoredTo != "" { // However the last leader stopped, its successor did not continue with its data.
+		o.Kind, o.Why = KindRestore, replaceThisNodeWithName(next.member, next.startEvent.Detail)
+		o.Loss = Loss{Text: fmt.Sprintf("any commits after the recovery target (%s), because %s was restored from a backup",
+			l.RestoredTo, o.To)}
+	}
+	if o.Loss.Slots = l.UnreadySlots; len(l.UnreadySlots) > 0 {
+		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
+			o.To, strings.Join(o.Loss.Slots, ", "))
+	}
+	o.Loss = withSubscriptionLoss(o.Loss, l)
+	o.Caveat = describeMissingEvents(o)
+	h.addCommitWaits(&o, next)
+	return o
+}
+
+// newOutage returns what is known about an outage from the term before it. The outage lasted no longer than until.
+func (h *history) newOutage(last term, until time.Time) Outage {
+	o := Outage{Began: last.until, From: last.member}
+	if o.Began.After(until) { // The clocks differ, or both members were primaries for a while.
+		o.Began = until
+	}
+	if e := last.recordedStop(); e != nil {
+		o.Reason, o.Cause = e.Reason, replaceThisNodeWithName(last.member, e.Detail)
+	} else {
+		o.Missing = []string{last.member}
+		o.Cause = fmt.Sprintf("not recorded; %s was last known to be the primary at %s", last.member, formatTimeOfDay(last.until))
+	}
+	o.Cause += h.describePausesAndDCSOutages(o.Began, until)
+	o.Decisions = h.decisionsAround(o.Began, until)
+	return o
+}
+
+// addCommitWaits describes how commits were affected outside of the time without a primary.
+func (h *history) addCommitWaits(o *Outage, next term) {
+	var waits []string
+	// A primary that is cut off from its standbys does not notice at once that its commits wait, so it has no event for that.
+	if l := next.acquisition(); l.Synchronous != "" && o.Kind == KindFailover && !l.Complete {
+		waits = append(waits, fmt.Sprintf("may have waited earlier if %s had lost its synchronous standbys", o.From))
+	}
+	if e := h.commitsResumedEvent(next); e != nil {
+		o.StandbyWait = events.Seconds(e.At.Sub(o.Ended))
+		waits = append(waits, fmt.Sprintf("waited up to %s longer for a synchronous standby of %s",
+			humanize.Duration(time.Duration(o.StandbyWait)), o.To))
+	} else if next.startEvent != nil && next.startEvent.CommitsWait {
+		waits = append(waits, fmt.Sprintf("are not known to have resumed, because %s had no synchronous standby", o.To))
+	}
+	o.Commits = strings.Join(waits, "; ")
+}
+
+// commitsResumedEvent returns the event that ended the wait for the first synchronous standby of t, or nil.
+func (h *history) commitsResumedEvent(t term) *events.Event {
+	for e := range h.eventsSince(t.from, eventlog.CommitsResumed, events.BecamePrimary, events.StoppedWrites) {
+		if e.Member != t.member || e == t.startEvent {
 			continue
 		}
-		withinTerm := next.until.at.IsZero() || e.At.Before(next.until.earliest())
-		if e.Kind == eventlog.CommitsResumed && withinTerm && next.hasEpoch(e.Member, e.Epoch) {
-			o.StandbyWait, o.Ended = events.Seconds(e.At.Sub(o.Ended)), e.At
-			o.AtMost = o.AtMost || !uncertainTimeOf(e).isPrecise()
-			if len(o.Phases) > 0 {
-				o.Phases = append(o.Phases, events.Phase{Name: PhaseStandby, Took: o.StandbyWait})
-			}
+		if e.Kind == eventlog.CommitsResumed && t.includes(e.Member, e.Epoch, 0) {
+			return e
 		}
-		return
+		break
 	}
+	return nil
 }
 
-// whyPreviousLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either
-// term has no epoch, the epochs cannot rule out another leader in between.
-func (h *history) whyPreviousLeaderUnknown(last, next term, o Outage) string {
-	switch {
-	case last.lastEpoch != 0 && next.firstEpoch != 0:
-	case h.findLogGap("", o.Began, o.Ended) != nil:
-		return "the event logs for that time are missing"
-	case last.member == next.member:
-		return fmt.Sprintf("%s was the leader before, but another member may have been the leader in between", last.member)
-	}
-	return ""
-}
+// fenceReasons are the reasons for which a primary is stopped because it has no valid lease.
+var fenceReasons = []policy.Reason{policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease}
 
-// classifyOutage classifies an outage that has ended.
-func (h *history) classifyOutage(last, next term) string {
-	previous, e := predecessorAsRecordedByNext(last, next), last.endEvent
-	switch {
-	case last.member == next.member:
+// classifyOutage returns the kind of an outage that has ended.
+func classifyOutage(last, next term) string {
+	previous, stop := predecessorAsRecordedByNext(last, next), last.recordedStop()
+	wasRolledBack := next.acquisition().RolledBack != ""
+	if last.member == next.member {
+		switch {
+		case stop == nil || wasRolledBack:
+			return KindUnknown
+		case slices.Contains(fenceReasons, policy.Reason(stop.Reason)):
+			return KindFence
+		}
 		return KindRestart
-	case e != nil && e.At.After(next.from.at) && previous.Member != "" && !previous.Released:
-		return KindFailover // It had already been replaced when it stopped, so its plan had no effect.
-	case e != nil && e.Reason != eventlog.ReasonLost && e.Planned && (last.until.isPrecise() || previous.Complete && !previous.Crashed):
+	}
+	// The plan of a leader that had already been replaced when it stopped had no effect.
+	stoppedAsPlanned := wasObserved(stop) && stop.Planned && !stop.At.After(next.from)
+	switch {
+	case !wasRolledBack && (stoppedAsPlanned || previous.HandedOver):
 		return KindSwitchover
-	case e == nil && previous.Complete && !previous.Crashed:
-		return KindSwitchover // The previous leader shut down cleanly and published the end of its WAL.
+	case (stop == nil || stop.Planned) && previous.Epoch == 0: // There is no record of how the lease changed hands.
+		return KindUnknown
 	}
 	return KindFailover
 }
 
 // predecessorAsRecordedByNext returns what the next leader recorded about the last one, or the zero value.
 func predecessorAsRecordedByNext(last, next term) events.PreviousLeader {
-	if e := next.startEvent; e != nil && e.Last != nil && last.matches(*e.Last) {
-		return *e.Last
+	if l := next.acquisition(); last.includes(l.Member, l.Epoch, l.Timeline) {
+		return l
 	}
 	return events.PreviousLeader{}
 }
 
-// minUnrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
-// skipped epochs, from timelines that Patroni members created, or from a different recorded predecessor.
-func (h *history) minUnrecordedLeaders(last, next term) int {
-	n := 0
-	if next.firstEpoch != 0 && last.lastEpoch != 0 {
-		n = int(next.firstEpoch) - int(last.lastEpoch) - 1
-	} else {
-		n = int(next.timeline) - int(last.timeline) - 1
+// countUnrecordedLeaders returns how many times the lease is known to have been acquired between two terms.
+func (h *history) countUnrecordedLeaders(last, next term) int {
+	if last.lastEpoch != 0 && next.firstEpoch > last.lastEpoch+1 {
+		return int(next.firstEpoch - last.lastEpoch - 1)
 	}
-	if e := next.startEvent; n <= 0 && e != nil && e.Last != nil && e.Last.Member != "" && e.Last.Member != last.member {
-		n = 1
+	if l := next.acquisition(); l.Member != "" && l.Member != last.member {
+		return 1
 	}
-	for _, e := range h.previousLeaderEvents {
-		if l := e.Last; n <= 0 && last.lastEpoch != 0 && l.Epoch > last.lastEpoch && l.Member != last.member &&
-			(next.firstEpoch == 0 || l.Epoch < next.firstEpoch) && e.At.After(last.from.at) && e.At.Before(next.from.at) {
-			n = 1
-		}
-	}
-	return max(n, 0)
+	return 0
 }
 
-// patroniMayHaveBeenLeader reports whether a Patroni member may have been the leader between two terms without being
-// observed.
+// patroniMayHaveBeenLeader reports whether the lease changed hands between two terms while the cluster had Patroni members.
 func patroniMayHaveBeenLeader(last, next term) bool {
-	least := maxObservedUncertainty
-	if next.firstEpoch == 0 { // A Patroni successor may itself have been the leader briefly before.
-		least = time.Second
-	}
-	return (last.mayIncludePatroni || next.mayIncludePatroni) && next.from.at.Sub(last.until.earliest()) > least
-}
-
-// describeUnrecordedLeaders returns a sentence about possible unrecorded leaders during the outage.
-func describeUnrecordedLeaders(o Outage) string {
 	switch {
-	case o.UnrecordedLeaders > 0:
-		return fmt.Sprintf("the lease was acquired %s by members that did not record it", formatOccurrences(o.UnrecordedLeaders))
-	case o.Patroni:
-		return "a Patroni member may have accepted writes briefly; Patroni members keep no event log"
+	case last.lastEpoch == 0 || next.firstEpoch == 0:
+		return true
+	case last.lastEpoch == next.firstEpoch:
+		return false
+	case next.startEvent == nil:
+		return last.acquisition().Patroni
 	}
-	return ""
+	return next.acquisition().Patroni
 }
 
-// mayHaveResumedWrites reports whether either leader may have accepted writes between the two terms without a record
-// of it: its agent hung, its server restarted and exited immediately, or its host failed before the event was written.
-func (h *history) mayHaveResumedWrites(last, next term) bool {
-	if next.startEvent != nil && next.startEvent.Unmonitored {
-		return true
+// wasMonitoredBetween reports whether both members recorded everything that their servers did between two terms. Otherwise
+// one of them may have been the primary for a while: its agent hung, its server restarted and exited immediately, or its host
+// failed before the event was written.
+func (h *history) wasMonitoredBetween(last, next term) bool {
+	if last.recordedStop() == nil || next.startEvent == nil || next.startEvent.Unmonitored {
+		return false
 	}
-	starts := 0
-	if next.member == last.member {
-		starts = -1 // do not count the start that began the next term
+	// Only a later event of the last leader shows that its log covers this time.
+	if e := h.nextRoleEvent(last); e == nil || e.Unmonitored {
+		return false
 	}
-	for e := range h.eventsSince(last.until.at, eventlog.Decided) {
-		if e.At.After(next.from.at) {
+	restarts := 0
+	for e := range h.eventsSince(last.endEvent.At, eventlog.Decided) {
+		if e.At.After(next.from) {
 			break
 		}
-		if e.Member == last.member && e.Reason == reasonRestarting {
-			starts++
+		if e.Member == last.member && e.Reason == string(policy.ReasonRestarting) {
+			restarts++
 		}
 	}
-	if starts > 0 {
-		return true
-	}
-	if e := h.nextRoleEvent(last); e != nil && e.Unmonitored || h.findLogGap(last.member, last.until.at, next.from.at) != nil {
-		return true
-	}
-	for _, e := range h.previousLeaderEvents {
-		if e.Kind == events.Started && e.Member == last.member && e.At.After(last.until.at) {
-			return e.Last.LastSeen.Before(next.from.at)
+	isOnlyFinalStart := restarts == 0 || restarts == 1 && last.member == next.member
+	return isOnlyFinalStart && !h.wasAgentDown(last.member, last.endEvent.At, next.from) &&
+		!h.wasAgentDown(next.member, last.endEvent.At, next.from)
+}
+
+// wasAgentDown reports whether the member's log ends before to and resumes with a start of its agent after from. The log of a
+// state directory that was rolled back looks the same, so anything may have happened in that time.
+func (h *history) wasAgentDown(member string, from, to time.Time) bool {
+	for _, e := range h.events[h.indexAt(from):] {
+		if e.Member == member && (e.Kind == events.Started || e.At.After(to)) {
+			return e.Kind == events.Started || e.Kind == events.LogGap
 		}
 	}
 	return false
+}
+
+// describeMissingEvents says whose events an outage lacks, or returns "".
+func describeMissingEvents(o Outage) string {
+	var parts []string
+	if len(o.Missing) > 0 {
+		parts = append(parts, "there are no events of "+strings.Join(o.Missing, " and ")+" for this time")
+	}
+	if o.UnrecordedLeaders > 0 {
+		parts = append(parts, fmt.Sprintf("the lease was acquired %s in between, and no primary was recorded",
+			formatOccurrences(o.UnrecordedLeaders)))
+	}
+	if o.Patroni {
+		parts = append(parts, "Patroni members keep no event log, and one may have been the primary in between")
+	}
+	return strings.Join(parts, "; ")
 }
 
 // outageMargin is how long before and after an outage a decision is still attributed to it.

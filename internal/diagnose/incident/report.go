@@ -6,15 +6,12 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
-// Reconstruct reconstructs the leaderships and the outages between them, newest first, from the events of all members.
-// Anything that no member observed is marked as presumed, as an upper bound, or as unknown. The events may be in any
-// order and may contain duplicates. The argument now is the time of the report.
+// Reconstruct returns the leaderships and the outages between them, newest first, from the events of all members. The events
+// may be in any order and may contain duplicates. The argument now is the time of the report.
 //
-// The members' clocks may differ slightly. A failed member or a Patroni member contributes no events, so its part is
-// inferred from the events of the others.
+// Each time is that of the member that recorded it, so the bounds are only as accurate as the members' clocks.
 func Reconstruct(all []events.Event, now time.Time) (leaderships []Leadership, outages []Outage) {
 	h := newHistory(all, now)
 	terms := h.terms()
@@ -22,9 +19,9 @@ func Reconstruct(all []events.Event, now time.Time) (leaderships []Leadership, o
 		leaderships = append(leaderships, t.toLeadership())
 		switch {
 		case i+1 < len(terms):
-			outages = append(outages, h.outageBetween(t, &terms[i+1]))
-		case !t.until.at.IsZero():
-			outages = append(outages, h.outageBetween(t, nil))
+			outages = append(outages, h.outageBetween(t, terms[i+1]))
+		case !t.until.IsZero():
+			outages = append(outages, h.outageAfter(t))
 		}
 	}
 	slices.Reverse(leaderships)
@@ -83,40 +80,6 @@ func isDuplicate(before []*events.Event, e *events.Event) bool {
 	return false
 }
 
-// uncertainTime is a point in time that lies between lowerBound and at. The field at is zero if it has not occurred,
-// and lowerBound is zero if none is known. The field imprecise is true if no member observed it.
-type uncertainTime struct {
-	lowerBound, at time.Time
-	imprecise      bool
-}
-
-// maxObservedUncertainty is the largest uncertainty at which an instant counts as observed. A server is polled about
-// once per second.
-const maxObservedUncertainty = 2500 * time.Millisecond
-
-func (i uncertainTime) isPrecise() bool {
-	return !i.imprecise && (i.lowerBound.IsZero() || i.at.Sub(i.lowerBound) <= maxObservedUncertainty)
-}
-
-// earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
-func (i uncertainTime) earliest() time.Time {
-	if i.lowerBound.IsZero() || i.isPrecise() {
-		return i.at
-	}
-	return i.lowerBound
-}
-
-func uncertainTimeOf(e *events.Event) uncertainTime {
-	return uncertainTime{lowerBound: e.Since, at: e.At, imprecise: e.Reason == eventlog.ReasonLost}
-}
-
-// raiseLowerBound raises the lower bound to at if that is within the interval.
-func (i *uncertainTime) raiseLowerBound(at time.Time) {
-	if at.After(i.lowerBound) && !at.After(i.at) {
-		i.lowerBound = at
-	}
-}
-
 // eventsOfKind iterates over the events of the given kinds.
 func (h *history) eventsOfKind(kinds ...string) func(yield func(*events.Event) bool) {
 	return h.eventsSince(time.Time{}, kinds...)
@@ -126,11 +89,16 @@ func (h *history) eventsOfKind(kinds ...string) func(yield func(*events.Event) b
 // should stop early, because there may be a thousand outages.
 func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*events.Event) bool) {
 	return func(yield func(*events.Event) bool) {
-		i, _ := slices.BinarySearchFunc(h.events, at, func(e *events.Event, at time.Time) int { return e.At.Compare(at) })
-		for ; i < len(h.events); i++ {
-			if slices.Contains(kinds, h.events[i].Kind) && !yield(h.events[i]) {
+		for _, e := range h.events[h.indexAt(at):] {
+			if slices.Contains(kinds, e.Kind) && !yield(e) {
 				return
 			}
 		}
 	}
+}
+
+// indexAt returns the index of the first event that is not before at.
+func (h *history) indexAt(at time.Time) int {
+	i, _ := slices.BinarySearchFunc(h.events, at, func(e *events.Event, at time.Time) int { return e.At.Compare(at) })
+	return i
 }

@@ -19,10 +19,10 @@ func at(seconds float64) time.Time {
 // A failed leader records no end, so it is inferred from the events of its successor.
 func TestReportOfFailover(t *testing.T) {
 	all := []events.Event{
-		{At: at(109), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
+		{At: at(109), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
 			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100)}},
-		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
 	}
 	leaders, outages := incident.Reconstruct(all, at(200))
 	require.Equal(t, []incident.Leadership{
@@ -32,29 +32,17 @@ func TestReportOfFailover(t *testing.T) {
 	require.Len(t, outages, 1)
 	o := outages[0]
 	require.Equal(t, incident.KindFailover, o.Kind)
-	require.Equal(t, []any{at(100), at(109), true, "a", "b"}, []any{o.Began, o.Ended, o.AtMost, o.From, o.To})
+	require.Equal(t, []any{at(100), at(109), []string{"a"}, "a", "b"}, []any{o.Began, o.Ended, o.Missing, o.From, o.To})
+	require.Zero(t, o.AtLeast)
 	require.Equal(t, "b was the best of 2", o.Why)
 	require.False(t, o.Loss.Certain)
 }
 
-// A member that joins learns about many promotions at once.
-func TestReportOfPromotions(t *testing.T) {
-	learned := func(who string, on wal.Timeline, began float64) events.Event {
-		return events.Event{At: at(500), Member: "c", Kind: eventlog.Promoted, Other: who, Timeline: on, Began: at(began)}
-	}
-	leaders, outages := incident.Reconstruct([]events.Event{learned("a", 2, 100), learned("b", 3, 200),
-		learned("a", 4, 300), learned("a", 4, 300)}, at(600))
-	require.Len(t, leaders, 3)
-	require.Equal(t, []string{"a", "b", "a"}, []string{leaders[0].Member, leaders[1].Member, leaders[2].Member})
-	require.Len(t, outages, 2)
-}
-
-// A leader that fails soon after taking over leaves no events. The other members' events show why it was chosen, and
-// those of its rejoined predecessor show what was lost.
+// A leader that fails soon after taking over leaves no events. Those of its rejoined predecessor show what was lost.
 func TestReportOfFailedSuccessor(t *testing.T) {
 	position := func(lsn wal.LSN) wal.Position { return wal.Position{Timeline: 1, LSN: lsn} }
 	all := []events.Event{
-		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
 		{At: at(108), Member: "c", Kind: eventlog.Decided, Reason: "not-best",
 			Detail: "b has more WAL than this node"},
 		{At: at(109), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
@@ -64,7 +52,7 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 	_, outages := incident.Reconstruct(all, at(200))
 	require.Len(t, outages, 1)
 	o := outages[0]
-	require.Equal(t, "c deferred to it (b has more WAL than c)", o.Why)
+	require.Equal(t, "there are no events of a and b for this time", o.Caveat)
 	require.Equal(t, incident.Loss{Certain: true, Bytes: 256, Text: "256 bytes of WAL that a had written and b had not " +
 		"received; the WAL is saved on a in there"}, o.Loss)
 
@@ -73,73 +61,86 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 	require.Contains(t, outages[len(outages)-1].Loss.Text, "unknown; a rejoined")
 }
 
-// Reports are less certain with Patroni members, which record no events.
+// Patroni members record no events, so a report gives no lower bound, rules out no loss, and says why.
 func TestReportWithPatroniMembers(t *testing.T) {
-	promoted := func(seconds float64, who string, on wal.Timeline, began float64) events.Event {
-		return events.Event{At: at(seconds), Member: "b", Kind: eventlog.Promoted, Other: who, Timeline: on, Began: at(began)}
+	start := events.Event{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1}
+	stop := events.Event{At: at(50), Since: at(50), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: eventlog.ReasonCrashed}
+	follows := func(seconds float64, timeline wal.Timeline) events.Event {
+		return events.Event{At: at(seconds), Member: "b", Kind: events.Follows, Other: "p", Timeline: timeline}
 	}
-	becamePrimary := events.Event{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1,
-		Last: &events.PreviousLeader{Patroni: true}}
-	stops := events.Event{At: at(50), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: eventlog.ReasonCrashed}
+	returns := events.Event{At: at(52), Since: at(51), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2,
+		Timeline: 3, Last: &events.PreviousLeader{Member: "a", Epoch: 1, Patroni: true}}
 	for name, c := range map[string]struct {
-		all  []events.Event
-		want []string
+		later []events.Event
+		want  []string
 	}{
-		"a leader that returns need not have been the previous one": {[]events.Event{becamePrimary, stops,
-			promoted(60, "p", 2, 60), promoted(90, "p", 3, 90)}, []string{"failover  p", "failover a p"}},
-		"members report one promotion under two timeline IDs": {[]events.Event{becamePrimary, stops,
-			promoted(60, "p", 2, 60), promoted(62, "p", 3, 60),
-			{At: at(64), Member: "b", Kind: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
-		"a Patroni leader may go unobserved": {[]events.Event{becamePrimary, stops}, []string{"vacancy a "}},
-		"only one member saw the failed leader": {[]events.Event{becamePrimary, stops, promoted(60, "p", 2, 60),
-			{At: at(90), Member: "b", Kind: events.NoLeader, Other: "a", Epoch: 1}},
-			[]string{"vacancy p ", "failover a p"}},
+		"a Patroni member takes over": {[]events.Event{follows(60, 2)}, []string{"failover a p"}},
+		"it is promoted again":        {[]events.Event{follows(60, 2), follows(90, 4)}, []string{"unknown p p", "failover a p"}},
+		"its term may be unobserved":  {[]events.Event{returns}, []string{"restart a a"}},
 	} {
-		_, outages := incident.Reconstruct(c.all, at(200))
+		_, outages := incident.Reconstruct(append(c.later, start, stop), at(200))
 		var got []string
 		for _, o := range outages {
 			got = append(got, o.Kind+" "+o.From+" "+o.To)
+			require.Zero(t, o.AtLeast, name)
+			require.False(t, o.Loss.Certain, name)
+			require.Contains(t, o.Caveat, "Patroni members keep no event log", name)
 		}
 		require.Equal(t, c.want, got, name)
-		require.True(t, outages[0].AtMost, name)
-		require.False(t, outages[0].Loss.Certain, name)
 	}
+}
+
+// The log of a state directory that was returned to a snapshot ends in the middle of a term. That is not called a restart.
+func TestReportAfterRollback(t *testing.T) {
+	_, outages := incident.Reconstruct([]events.Event{
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
+		{At: at(100), Member: "a", Kind: events.Started, Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(10)}},
+		{At: at(100), Since: at(10), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: eventlog.ReasonLost},
+		{At: at(102), Since: at(101), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 1},
+	}, at(200))
+	require.Len(t, outages, 1)
+	o := outages[0]
+	require.Equal(t, []any{incident.KindUnknown, at(10), at(102), []string{"a"}}, []any{o.Kind, o.Began, o.Ended, o.Missing})
+	require.Regexp(t, "^not recorded", o.Cause)
+	require.Zero(t, o.AtLeast)
+	require.False(t, o.Loss.Certain)
+}
+
+// A new leader whose agent notices the promotion late has only a wide interval for it, and the outage keeps both bounds.
+func TestReportWithDelayedFirstCycle(t *testing.T) {
+	_, outages := incident.Reconstruct([]events.Event{
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
+		{At: at(10), Since: at(9), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: "switchover", Planned: true},
+		{At: at(13), Since: at(11), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2},
+		{At: at(14), Member: "a", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
+	}, at(200))
+	o := outages[0]
+	require.Equal(t, []any{at(9), at(13), events.Seconds(time.Second)}, []any{o.Began, o.Ended, o.AtLeast})
 }
 
 // A restart of a member that did not record becoming the leader implies that it was the leader before.
 func TestReportWithUnrecordedStart(t *testing.T) {
 	leaders, outages := incident.Reconstruct([]events.Event{
-		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
 		{At: at(10), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
 		{At: at(20), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(15)},
 		{At: at(30), Since: at(29), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2, Reason: "restarting"},
 	}, at(200))
-	require.True(t, leaders[0].ApproximateStart)
-	require.Len(t, outages, 1)
-	require.True(t, outages[0].AtMost)
-}
-
-// For a leader without events, the `history` key shows only when the entry was written. Its term may have begun
-// earlier.
-func TestReportWithLateHistoryEntry(t *testing.T) {
-	_, outages := incident.Reconstruct([]events.Event{
-		{At: at(0), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
-		{At: at(21), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
-		{At: at(40), Began: at(20), Member: "a", Kind: eventlog.Promoted, Other: "b", Timeline: 2},
-	}, at(200))
-	require.Equal(t, at(20), outages[len(outages)-1].Ended)
-	require.True(t, outages[len(outages)-1].AtMost)
+	require.True(t, leaders[1].ApproximateStart)
+	require.Len(t, outages, 2)
+	require.Equal(t, at(15), outages[1].Ended)
+	require.Zero(t, outages[0].AtLeast+outages[1].AtLeast)
 }
 
 // A leader whose agent was stalled can record its promotion after that of its successor.
 func TestReportWithStartNoticedAfterSuccessor(t *testing.T) {
 	leaders, outages := incident.Reconstruct([]events.Event{
-		{At: at(13), Since: at(9), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(13), Since: at(9), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
 		{At: at(14), Since: at(13.5), Member: "a", Kind: events.StoppedWrites, Epoch: 1},
-		{At: at(12), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
+		{At: at(12), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2},
 	}, at(200))
 	require.Equal(t, incident.Leadership{Member: "b", Epoch: 2, Timeline: 2, From: at(12)}, leaders[0])
-	require.Len(t, outages, 1)
+	require.Empty(t, outages, "nothing shows when a was the primary")
 }
 
 // The acquisition of the lease does not show when a leader without events began to accept writes.
@@ -153,9 +154,9 @@ func TestReportWithPromotionLongAfterAcquisition(t *testing.T) {
 // A later timeline does not start a second term while the leader's own record of the first one lasts.
 func TestReportWithLaterTimelineWithinTerm(t *testing.T) {
 	leaders, outages := incident.Reconstruct([]events.Event{
-		{At: at(10), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2},
+		{At: at(10), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2},
 		{At: at(50), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 3},
-		{At: at(100), Member: "b", Kind: events.StoppedWrites, Epoch: 2},
+		{At: at(100), Since: at(100), Member: "b", Kind: events.StoppedWrites, Epoch: 2},
 	}, at(200))
 	require.Len(t, leaders, 1)
 	require.Len(t, outages, 1)

@@ -12,7 +12,7 @@ import (
 func (h *history) explainRestoreInPlace(o *Outage, last term, next *term) {
 	until := h.now
 	if next != nil {
-		until = next.from.at
+		until = next.from
 	}
 	var abandoned *events.Event
 	for e := range h.eventsSince(o.Began.Add(-outageMargin), eventlog.Restored, eventlog.RestoreAbandoned) {
@@ -36,7 +36,7 @@ func (h *history) explainRestoreInPlace(o *Outage, last term, next *term) {
 			return
 		}
 	}
-	if abandoned != nil && o.Cause != "" {
+	if abandoned != nil {
 		o.Cause += "; the restore in place was abandoned: " + abandoned.Detail
 	}
 }

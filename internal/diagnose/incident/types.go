@@ -7,18 +7,19 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Leadership is an interval during which one member accepted writes.
+// Leadership is an interval during which one member was the primary. It began no later than From and ended no earlier than
+// Until, so Until can precede From if it was noticed only when it was over.
 type Leadership struct {
 	Member   string       `json:"member"`
 	Epoch    uint64       `json:"epoch"`
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	From     time.Time    `json:"from"`
 	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
-	// ApproximateStart reports that the start was not observed. From is then when the member was first seen as the
+	// ApproximateStart reports that the start was not observed. From is then when the member was first known to be the
 	// primary.
 	ApproximateStart bool `json:"approximate_start,omitempty"`
-	// PresumedEnd reports that the end was not observed. Until is then the member's last sign of activity; it may have
-	// accepted writes slightly longer.
+	// PresumedEnd reports that the end was not observed. Until is then when the member was last known to be the
+	// primary; it may have accepted writes longer.
 	PresumedEnd bool `json:"presumed_end,omitempty"`
 }
 
@@ -27,49 +28,52 @@ const (
 	KindSwitchover = "switchover" // the leader handed over, on request or because it shut down gracefully
 	KindFailover   = "failover"   // the leader failed and another member took over
 	KindRestart    = "restart"    // the leader's PostgreSQL exited or was restarted, and the same member continued
+	KindFence      = "fence"      // the leader was stopped for lack of a valid lease, and the same member continued
 	KindRestore    = "restore"    // the next leader's data was restored from a backup, by hand or by a restore in place
-	KindVacancy    = "vacancy"    // the outage is ongoing
+	KindUnknown    = "unknown"    // the events do not show what happened
+	KindVacancy    = "vacancy"    // no later primary is recorded
 )
 
-// Outage is an interval during which no member could commit. A switchover also causes a short one.
+// Outage is an interval during which the cluster had no primary. A switchover also causes a short one. Commits can be blocked
+// for longer, while a primary has no synchronous standby.
 type Outage struct {
-	Kind  string    `json:"kind"`
+	Kind string `json:"kind"`
+	// Began is when From was last known to be the primary, and Ended is when To was first known to be. The outage lies between
+	// these times, so their difference is an upper bound. Ended is zero if no later primary is recorded.
 	Began time.Time `json:"began"`
-	Ended time.Time `json:"ended,omitzero"` // zero if ongoing
-	// StandbyWait is the last part of the outage, in which To was the primary but had no synchronous standby for its
-	// commits. It is 0 until that wait has ended.
+	Ended time.Time `json:"ended,omitzero"`
+	// AtLeast is a lower bound of the duration. It is 0 unless both members recorded everything that their servers did.
+	AtLeast events.Seconds `json:"at_least,omitempty"`
+	// StandbyWait is how long after Ended the commits of To waited for a synchronous standby at most. It is 0 if no end of such
+	// a wait is recorded.
 	StandbyWait events.Seconds `json:"standby_wait,omitempty"`
-	// Released reports that From released the lease, so that To did not wait for it to expire.
-	Released bool `json:"released,omitempty"`
-	// AtMost reports that the duration is an upper bound, for example because Began is only the previous leader's last
-	// sign of activity.
-	AtMost bool `json:"at_most,omitempty"`
-	// By is the member that presumes the outage because it can reach neither the leader nor the DCS. It is empty if the
-	// outage comes from the event logs.
-	By string `json:"by,omitempty"`
-	// UnrecordedLeaders is the number of times that the lease was acquired during the outage by members that left no
-	// record of it. Usually these attempts failed, but one may have accepted writes for a while.
+	// Missing names those of From and To that have no events for this time, because they are or were down, run Patroni, or
+	// have a log that was lost or rolled back.
+	Missing []string `json:"missing,omitempty"`
+	// UnrecordedLeaders is the number of times that the lease is known to have been acquired during the outage without a record
+	// of a primary. Usually these attempts failed, but one may have accepted writes for a while.
 	UnrecordedLeaders int `json:"unrecorded_leaders,omitempty"`
 	// Patroni reports that a Patroni member, which records no events, may have accepted writes during the outage.
 	Patroni bool   `json:"patroni,omitempty"`
-	From    string `json:"from,omitempty"` // the previous leader; empty if unknown
-	To      string `json:"to,omitempty"`   // the next leader; empty if there is none yet
+	From    string `json:"from,omitempty"` // the previous primary
+	To      string `json:"to,omitempty"`   // the next primary; empty if there is none yet
 
-	// Cause, Why, After, Advice and Caveat are human-readable sentences. Each is empty if unknown.
+	// Cause, Why, After, Commits, Advice and Caveat are human-readable sentences. Each is empty if unknown.
 	Cause string `json:"cause,omitempty"` // why the previous leader stopped
-	// Reason is the code for Cause: the reason of a decision (docs/reference/reasons.md), crashed, or lost.
+	// Reason is the code for Cause: the reason of a decision (docs/reference/reasons.md), crashed, or shut-down. It is empty
+	// if the cause was not recorded.
 	Reason string `json:"reason,omitempty"`
 	Why    string `json:"why,omitempty"`   // why To was chosen
 	After  string `json:"after,omitempty"` // what happened to From afterward
+	// Commits describes waits for a synchronous standby before and after the outage.
+	Commits string `json:"commits,omitempty"`
 	// Advice explains whether the outage may recur, and how to prevent or shorten it.
 	Advice string `json:"advice,omitempty"`
-	// Caveat warns that another member may have accepted writes during the outage; see UnrecordedLeaders and Patroni.
+	// Caveat says whose events are missing; see Missing, UnrecordedLeaders and Patroni.
 	Caveat string `json:"caveat,omitempty"`
 
-	Loss         Loss           `json:"loss"`
-	Phases       []events.Phase `json:"phases,omitempty"`        // where the time was spent, in order
-	PhaseSummary string         `json:"phase_summary,omitempty"` // Phases as a sentence
-	Decisions    []Decision     `json:"decisions,omitempty"`     // decisions around the outage, oldest first
+	Loss      Loss       `json:"loss"`
+	Decisions []Decision `json:"decisions,omitempty"` // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.

@@ -117,23 +117,20 @@ const decodeOutage = raw => ({
 	kind: raw.kind,
 	start: parseTime(raw.began),
 	end: parseTime(raw.ended),
-	upperBound: raw.at_most,
-	presumedBy: raw.by,
+	atLeast: (raw.at_least ?? 0) * SECOND,
 	oldLeader: raw.from,
 	newLeader: raw.to,
 	cause: raw.cause,
-	meanwhile: raw.caveat,
+	caveat: raw.caveat,
 	election: raw.why,
 	aftermath: raw.after,
 	advice: raw.advice,
-	phaseSummary: raw.phase_summary,
+	commits: raw.commits,
 	loss: decodeLoss(raw.loss),
-	phases: (raw.phases ?? []).map(decodePhase),
 	decisions: (raw.decisions ?? []).map(decodeDecision),
 })
 
 const decodeLoss = raw => ({ bytes: raw.bytes, certain: raw.certain, text: raw.text })
-const decodePhase = raw => ({ name: raw.name, duration: raw.seconds * SECOND })
 const decodeDecision = raw => ({ time: parseTime(raw.at), member: raw.member, reason: raw.reason, detail: raw.detail })
 const decodeIncident = raw => ({ kind: raw.kind, start: parseTime(raw.from), end: parseTime(raw.until), text: raw.text })
 const decodeLeadership = raw => ({ member: raw.member, start: parseTime(raw.from), end: parseTime(raw.until) })
@@ -279,7 +276,7 @@ function verdict() {
 	}
 	if (!serves) {
 		const outage = ongoingOutage()
-		const duration = outage ? ` for ${downtime(outage)}${outage.presumedBy ? `, according to ${outage.presumedBy}` : ''}` : ''
+		const duration = outage ? ` for ${downtime(outage)}` : ''
 		return { ...severity, note: (leader ? 'not accepting writes' : 'no leader') + duration }
 	}
 	if (cluster.paused) return { ...severity, note: 'paused, so automatic failover is disabled' }
@@ -538,6 +535,8 @@ const OUTAGE_KINDS = {
 	switchover: { name: 'Switchover', planned: true, shape: 'M0-6L6 0L0 6L-6 0z' },
 	restart: { name: 'Restart', planned: true, shape: 'M-5 0a5 5 0 1 0 10 0a5 5 0 1 0-10 0z' },
 	failover: { name: 'Failover', shape: 'M-6-5H6L0 6z' },
+	fence: { name: 'Fenced', shape: 'M-5 0a5 5 0 1 0 10 0a5 5 0 1 0-10 0z' },
+	unknown: { name: 'Interruption', shape: 'M-5-5H5V5H-5z' },
 	restore: { name: 'Restore', shape: 'M5-6V6L-6 0z' },
 	vacancy: { name: 'No leader', shape: 'M-5-5H5V5H-5z' },
 }
@@ -546,7 +545,13 @@ const outageKind = ({ kind }) => OUTAGE_KINDS[kind] ?? { ...OUTAGE_KINDS.vacancy
 const outageName = outage => outageKind(outage).name
 const outageEnd = outage => outage.end || clock()
 const outageDuration = outage => outageEnd(outage) - outage.start
-const downtime = outage => (outage.presumedBy ? 'about ' : outage.upperBound ? 'at most ' : '') + formatDuration(outageDuration(outage))
+
+// downtime formats the bounds of the time for which the cluster had no primary.
+function downtime(outage) {
+	const [least, most] = [outage.atLeast, outageDuration(outage)].map(duration => formatDuration(duration))
+	if (!outage.atLeast) return `at most ${most}`
+	return least === most ? most : `${least} to ${most}`
+}
 
 function leaderChange({ oldLeader, newLeader }) {
 	return oldLeader && oldLeader === newLeader ? oldLeader : `${oldLeader ?? 'unknown'} → ${newLeader ?? 'none'}`
@@ -581,7 +586,7 @@ function renderOutageList() {
 	const outages = data.outages.filter(inTimeline)
 	const selected = selectedOutage()
 	const { missingEvents, incidents } = data.cluster
-	const columns = [['Start'], ['Event'], ['Leader', 'not-phone'], ['Downtime', 'number'], ['Data loss', 'not-phone']]
+	const columns = [['Start'], ['Event'], ['Leader', 'not-phone'], ['No primary', 'number'], ['Data loss', 'not-phone']]
 	const row = outage => h('tr', { 'aria-current': outage === selected && 'true' },
 		h('td', null, button('showOutage', dateTime(outage.start), { class: 'plain', value: outage.start })),
 		h('td', { class: 'event' },
@@ -605,11 +610,11 @@ function renderOutageList() {
 
 function outageDetails(outage) {
 	const index = data.outages.indexOf(outage)
-	const { loss, presumedBy } = outage
+	const { loss } = outage
 	return [
 		h('div', { class: 'card-header' },
 			h('h2', { id: 'outage-title', tabindex: -1 },
-				`${outageName(outage)}: no writes for ${downtime(outage)}`, presumedBy && `, according to ${presumedBy}`),
+				`${outageName(outage)}: no primary for ${downtime(outage)}`),
 			h('div', { class: 'controls' },
 				h('div', { class: 'group' },
 					button('olderOutage', 'Older', { disabled: index === data.outages.length - 1 }),
@@ -620,28 +625,15 @@ function outageDetails(outage) {
 			['Time', [dateTime(outage.start), ' to ', outage.end ? timeOfDay(outage.end) : 'now']],
 			['Leader', leaderChange(outage)],
 			['Cause', outage.cause || 'Unknown'],
-			[presumedBy ? 'Uncertainty' : 'During the outage', outage.meanwhile],
+			['Commits', outage.commits],
+			['Uncertainty', outage.caveat],
 			['Election', outage.newLeader && outage.election],
 			['Data loss', loss.text, (loss.bytes > 0 || !loss.certain) && 'critical'],
-			['Time spent', outage.phaseSummary],
 			['Old leader', outage.aftermath],
 			['Recommendation', outage.advice],
 		]),
-		outage.phases.length && [h('h3', null, 'Phases'), phaseChart(outage)],
 		outage.decisions.length && [h('h3', null, 'Decisions'), decisionList(outage)],
 	]
-}
-
-function phaseChart(outage) {
-	const sum = phases => phases.reduce((total, phase) => total + phase.duration, 0)
-	const phases = [...outage.phases]
-	const remainder = outageDuration(outage) - sum(phases)
-	if (remainder > outageDuration(outage) / 50) phases.push({ name: outage.end ? 'other' : 'ongoing', duration: remainder })
-	const percent = duration => `${(duration / sum(phases) * 100).toFixed(2)}%`
-	return h('ol', { class: 'phases' }, phases.map(({ name, duration }, i) => h('li', null,
-		h('span', null, name),
-		h('span', { class: 'bar' }, h('span', { style: `margin-left: ${percent(sum(phases.slice(0, i)))}; width: ${percent(duration)}` })),
-		h('span', null, formatDuration(duration)))))
 }
 
 const decisionList = ({ decisions, start }) => h('ol', { class: 'decisions' }, decisions.map(({ time, member, detail, reason }) =>
@@ -785,23 +777,12 @@ function leadershipPaths(x, y) {
 	return [...paths.values()].map(path => path.d)
 }
 
-// zoomedOutage draws the phases and decisions of an outage if it is wide enough.
+// zoomedOutage draws the decisions of an outage if it is wide enough.
 function zoomedOutage(outage, x, y) {
 	const right = x(outageEnd(outage))
 	if (right - x(outage.start) < 60) return null
-	let time = outage.start
-	const phases = outage.phases.map(({ name, duration }, i) => {
-		const left = x(time)
-		time += duration
-		const width = Math.min(x(time), right) - left
-		return width > 0 && [
-			h('rect', { class: classes('phase', i % 2 && 'odd'), x: left, y: 42, width, height: 6 }),
-			width > name.length * 7 + 14 && h('text', { x: left + 14, y: 37 }, name),
-		]
-	})
-	const decisions = outage.decisions.map(({ time, member, detail }) =>
+	return outage.decisions.map(({ time, member, detail }) =>
 		h('rect', { class: 'decision', x: x(time) - 1.5, y: y(member) - 9, width: 3, height: 18 }, h('title', null, `${member}: ${detail}`)))
-	return [phases, decisions]
 }
 
 // outageMarkers draws a marker for each outage. Adjacent outages share a marker with a count, and a crowded timeline

@@ -4,8 +4,6 @@ package eventlog
 const (
 	ContinuedPrimary = "continued-primary" // the member kept accepting writes while its agent was down, or into a new epoch
 	CommitsResumed   = "commits-resumed"   // commits stopped waiting for a synchronous standby after BecamePrimary
-	Promoted         = "promoted"          // the `history` key shows that Other, a failed or Patroni member, created Timeline
-	Operation        = "operation"         // a state transition completed; see rest.Operation
 	Decided          = "decided"           // a decision during a state transition
 	MemberAbsent     = "member-absent"     // Other was absent from the cluster from Since to At
 	Restored         = "restored"          // a restore in place to the target in Detail was committed, and began Timeline

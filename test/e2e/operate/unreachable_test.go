@@ -33,13 +33,13 @@ func TestUnreachableComponents(t *testing.T) {
 	}
 	old, other := leader, c.OtherNodes(leader)[0]
 	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader must keep running")
-	lost, far := time.Now(), "according to "+other.Name
+	lost := time.Now()
 	old.KillMachine()
 	rig.Eventually(t, 20*time.Second, "the outage is reported although it could not be written to the DCS", func() bool {
 		return strings.Contains(pgregent(t, other, "explain"), "No member is known to accept writes: "+other.Name)
 	})
 	t.Logf("the command took %v", time.Since(lost))
-	require.Contains(t, ask(other, "explain"), "\nOutage 1: no new leader after "+old.Name+", "+far+"\n")
+	require.Contains(t, ask(other, "explain"), "no event log is available from "+old.Name)
 	require.Contains(t, ask(other, "list"), "No member is known to accept writes: "+other.Name)
 	rig.ThawAll(c.Store)
 	old.Start()

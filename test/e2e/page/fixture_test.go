@@ -26,13 +26,6 @@ var now = time.Date(2026, time.June, 15, 12, 0, 0, 0, time.UTC)
 
 func noLoss(why string) incident.Loss { return incident.Loss{Certain: true, Text: "none: " + why} }
 
-func phases(of ...any) (out []events.Phase) {
-	for i := 0; i < len(of); i += 2 {
-		out = append(out, events.Phase{Name: of[i].(string), Took: events.Seconds(of[i+1].(float64) * 1e9)})
-	}
-	return out
-}
-
 // outage completes o with a start time, a duration, and notes keyed by their offset from the start.
 func outage(o incident.Outage, began time.Time, took time.Duration, notes map[time.Duration]incident.Decision) incident.Outage {
 	o.Began, o.Ended = began.Truncate(time.Millisecond), began.Truncate(time.Millisecond).Add(took)
@@ -45,9 +38,8 @@ func outage(o incident.Outage, began time.Time, took time.Duration, notes map[ti
 }
 
 func switchover(from, to string, at time.Time) incident.Outage {
-	return outage(incident.Outage{Kind: incident.KindSwitchover, From: from, To: to,
-		Phases: phases("stop", 0.102, "promote", 0.179),
-		Cause:  "an operator requested a switchover to " + to, Why: "named in the switchover request",
+	return outage(incident.Outage{Kind: incident.KindSwitchover, From: from, To: to, AtLeast: events.Seconds(190 * time.Millisecond),
+		Cause: "an operator requested a switchover to " + to, Why: "named in the switchover request",
 		Loss:  noLoss(to + " had all WAL before it was promoted"),
 		After: from + " rejoined as a replica of " + to + " after 0.9 s",
 	}, at, 281*time.Millisecond, map[time.Duration]incident.Decision{
@@ -62,22 +54,21 @@ func restart(at time.Time) incident.Outage {
 		Why:    "it still held the lease, and a restart was faster than a failover",
 		Loss:   noLoss("the same server recovered"),
 		Advice: "check the kernel log for the out-of-memory killer",
-		Phases: phases("notice", 0.04, "start", 1.62, "recover", 0.48),
 	}, at, 2140*time.Millisecond, map[time.Duration]incident.Decision{
 		40 * time.Millisecond: {Member: fra2, Reason: "restarting", Detail: "PostgreSQL is down; restarting it"},
 	})
 }
 
 func failover(at time.Time) incident.Outage {
-	return outage(incident.Outage{Kind: incident.KindFailover, From: fra2, To: ams1, AtMost: true,
+	return outage(incident.Outage{Kind: incident.KindFailover, From: fra2, To: ams1,
 		Cause: "the host of " + fra2 + " became unreachable",
 		Why:   ams1 + " was the only eligible replica; " + fra1 + " was being reinitialized",
 		After: fra2 + " returned after 18 min, was rewound and rejoined as a replica",
 		Loss: incident.Loss{Certain: true, Bytes: 81_920,
 			Text: "80 kB of WAL, preserved on " + fra2 + " in data.pgregent/lost"},
-		Advice:       "set synchronous_mode to quorum to prevent data loss in a failover",
-		PhaseSummary: "1.4 s detecting the failure, 3.9 s waiting for the lease to expire, 1.1 s promoting PostgreSQL",
-		Phases:       phases("revoking", 1.41, "wait-lease", 3.9, "acquiring", 0.112, "promote", 0.99),
+		Commits: "waited up to 0.2 s longer for a synchronous standby of " + ams1,
+		Caveat:  "there are no events of " + fra2 + " for this time",
+		Advice:  "set synchronous_mode to quorum to prevent data loss in a failover",
 	}, at, 6412*time.Millisecond, map[time.Duration]incident.Decision{
 		1100 * time.Millisecond: {Member: ams1, Reason: "wait-lease", Detail: `waiting for the lease of pg-fra-2 to expire`},
 		1300 * time.Millisecond: {Member: fra1, Reason: "not-eligible", Detail: "clone in progress: 62%"},
@@ -135,7 +126,7 @@ func down() overview.Overview {
 	o.Summary, o.Commits = "The cluster has no leader and accepts no writes", "none, because there is no leader"
 	o.FailoverForecast = "no member can be promoted: the disk of " + fra2 + " is full"
 	o.Leaderships[0].Until, o.Leaderships[0].PresumedEnd = began, true
-	lost := outage(incident.Outage{Kind: incident.KindVacancy, From: fra1, Phases: phases("wait-lease", 8.2),
+	lost := outage(incident.Outage{Kind: incident.KindVacancy, From: fra1,
 		Cause:  "PostgreSQL on " + fra1 + ` exited: could not write to file "pg_wal/xlogtemp.4711": No space left on device`,
 		Loss:   incident.Loss{Text: "unknown until " + fra1 + " returns"},
 		Advice: "free disk space on " + fra1 + " or " + fra2,
@@ -165,9 +156,7 @@ func down() overview.Overview {
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
 func isolated() overview.Overview {
 	o, lastSeen := healthy(), now.Add(-47*time.Second)
-	u := incident.UnreachableLeader{By: fra2, Leader: fra1, LastSeen: lastSeen, Store: now.Add(-3 * time.Minute),
-		Lease: lastSeen.Add(time.Minute), Unreachable: []string{ams1}}
-	o.Leaderships, o.Outages = u.AddPresumedOutage(o.Leaderships, o.Outages, now)
+	o.MissingEvents = []string{ams1, fra1}
 	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = fra2 + " can reach neither the last leader, " + fra1 + ", nor the DCS"
 	o.Commits = "none, because there is no known leader"

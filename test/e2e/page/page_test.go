@@ -151,14 +151,14 @@ func TestOutageDetails(t *testing.T) {
 	b.screenshot("light", true)
 	require.True(t, js[bool](b, `$('outage').hidden`))
 	b.press("2026-06-12 12:00:00")
-	b.untilText("#outage-title", "Failover: no writes for at most 6.4 s")
+	b.untilText("#outage-title", "Failover: no primary for at most 6.4 s")
 	f := healthy().Outages[1]
 	text := b.textOf("#outage")
-	for _, want := range []string{fra2 + " → " + ams1, f.Cause, f.Why, f.Loss.Text, f.PhaseSummary, f.After, f.Advice, "wait-lease\n3.9 s"} {
+	for _, want := range []string{fra2 + " → " + ams1, f.Cause, f.Why, f.Loss.Text, f.Commits, f.Caveat, f.After, f.Advice} {
 		require.Contains(t, text, want)
 	}
 	b.press("Zoom to outage")
-	b.until(`document.querySelectorAll('#timeline .phase').length === 4`)
+	b.until(`document.querySelectorAll('#timeline .decision').length === 4`)
 	b.screenshot("failover", true)
 	b.press("Close")
 	b.until(`$('outage').hidden`)
@@ -236,7 +236,7 @@ func TestChart(t *testing.T) {
 	})()`)
 	do(b, chromedp.MouseClickXY(at[0], at[1]))
 	b.untilText("#outage", healthy().Outages[3].Cause)
-	require.Equal(t, "Switchover: no writes for 0.3 s", b.textOf("#outage-title"))
+	require.Equal(t, "Switchover: no primary for 0.2 s to 0.3 s", b.textOf("#outage-title"))
 	require.Equal(t, "#2026-05-13T12:00:00.000Z", js[string](b, `location.hash`), "the URL identifies the outage")
 
 	do(b, chromedp.DragAndDropXY(at[0]-200, at[1], at[0], at[1]))
@@ -328,14 +328,12 @@ func TestLive(t *testing.T) {
 
 	o = isolated()
 	n.setOverview(o, nil)
-	b.untilText("h1", "according to "+fra2)
-	require.Regexp(t, `^No leader: no writes for about .*, according to pg-fra-2$`, b.textOf("#outage-title"),
-		"an ongoing outage opens automatically")
-	require.Contains(t, b.textOf("#outage"), "Uncertainty\n"+o.Outages[0].Caveat)
+	b.untilText("#outages", "no event log is available from "+ams1+", "+fra1)
 
 	o = down()
 	n.setOverview(o, nil)
 	b.untilText("#announcement", o.Summary)
+	require.Regexp(t, `^No leader: no primary for at most `, b.textOf("#outage-title"), "an ongoing outage opens automatically")
 	require.Contains(t, js[string](b, `document.title`), "Critical")
 	require.Contains(t, b.textOf("#outages"), o.Incidents[0].Text)
 	b.press(ams1)
@@ -397,12 +395,12 @@ func TestAllOutages(t *testing.T) {
 	for i, o := range all.Outages {
 		exactly := func(t time.Time) string { return t.Format("2006-01-02 15:04:05.000 -07:00") }
 		leaders := map[bool]string{true: o.To, false: o.From + " → " + o.To}[o.From == o.To]
-		most := map[bool]string{true: "at most "}[o.AtMost]
-		want := []string{fmt.Sprintf("no writes for %s%.3f s", most, o.Ended.Sub(o.Began).Seconds()),
-			exactly(o.Began) + " to " + exactly(o.Ended), leaders, o.Cause, o.Why, o.Loss.Text, o.After, o.Advice}
-		for _, p := range o.Phases {
-			want = append(want, fmt.Sprintf("%s%.3f s", p.Name, time.Duration(p.Took).Seconds()))
+		most := "at most "
+		if o.AtLeast > 0 {
+			most = fmt.Sprintf("%.3f s to ", time.Duration(o.AtLeast).Seconds())
 		}
+		want := []string{fmt.Sprintf("no primary for %s%.3f s", most, o.Ended.Sub(o.Began).Seconds()),
+			exactly(o.Began) + " to " + exactly(o.Ended), leaders, o.Cause, o.Why, o.Loss.Text, o.After, o.Advice}
 		for _, n := range o.Decisions {
 			want = append(want, exactly(n.At)+n.Member+n.Detail+" "+n.Reason)
 		}

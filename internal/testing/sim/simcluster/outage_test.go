@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOutageWithoutStore polls a member once a second while the DCS is down. An ongoing write outage is reported
-// promptly, and none is reported while a member accepts writes.
+// TestOutageWithoutStore polls a member once a second while the DCS is down. It reports promptly that it knows of no
+// primary, and records no outage while a member accepts writes.
 func TestOutageWithoutStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		cluster, before, lost string
@@ -35,23 +35,20 @@ func TestOutageWithoutStore(t *testing.T) {
 				s.do(t, play, "run 1s")
 				o := overviewBy(t, w.Node("b"))
 				writes := slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.Writable() })
-				if len(o.Outages) == 0 || !o.Outages[0].Ended.IsZero() {
+				isRecorded := len(o.Outages) > 0 && o.Outages[0].Ended.IsZero()
+				if !isRecorded && o.Leader != "" {
 					continue
 				}
-				now := o.Outages[0]
 				if first == 0 {
 					first = w.now - lost
 				}
-				require.True(t, !writes || now.Caveat != "", "%+v\n%s", now, w.Status())
 				require.False(t, o.AcceptsWrites)
 				require.Regexp(t, "(?i)no member (is known to accept writes|can be promoted)|failover is impossible", o.Summary)
-				if !writes {
-					require.InDelta(t, w.writeHistory.intervals[0].until.Seconds(), simTimeOf(now.Began).Seconds(), 10)
-				}
-				if now.By != "" {
-					require.Equal(t, []any{"b", "a", ""}, []any{now.By, now.From, o.Leader})
-					require.Equal(t, o.Leaderships[0].Until, now.Began)
-					require.Contains(t, now.Cause, "a is unreachable from b and was last seen at ")
+				if isRecorded {
+					require.False(t, writes, "%+v\n%s", o.Outages[0], w.Status())
+					require.InDelta(t, w.writeHistory.intervals[0].until.Seconds(), simTimeOf(o.Outages[0].Began).Seconds(), 10)
+				} else {
+					require.Contains(t, o.MissingEvents, "a")
 				}
 			}
 			if !c.ends {
@@ -63,7 +60,6 @@ func TestOutageWithoutStore(t *testing.T) {
 			require.Less(t, first, 12*time.Second)
 			s.do(t, play, "restart a;restart c;heal;run 60s")
 			for _, o := range overviewBy(t, w.Node("b")).Outages {
-				require.Empty(t, o.By)
 				require.False(t, o.Ended.IsZero())
 			}
 		})

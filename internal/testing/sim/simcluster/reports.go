@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -140,6 +141,9 @@ func (p *writeHistory) checkLeadership(l incident.Leadership, errorf func(string
 		if s.n.name != l.Member {
 			continue
 		}
+		if until < from && s.from <= from+reportTolerance && (s.until == 0 || s.until >= until-reportTolerance) {
+			return // It was noticed only when it was over, and lies within the bounds.
+		}
 		began = began || withinTolerance(s.from, from) || s.from < from && (s.until == 0 || s.until > from) ||
 			l.ApproximateStart && (s.from > from && s.from < from+maxTimeToFirstWrite || s.until != 0 &&
 				withinTolerance(s.until, from))
@@ -170,6 +174,44 @@ func (p *writeHistory) otherWriterAt(n *Node, at time.Duration) bool {
 	})
 }
 
+// isExact reports whether the bounds of an outage are so close that both of its times count as observed.
+func isExact(o incident.Outage) bool {
+	return o.AtLeast > 0 && o.Ended.Sub(o.Began)-time.Duration(o.AtLeast) <= reportTolerance
+}
+
+// boundTolerance is the tolerance for a time that is reported as a bound. Patroni's timestamps are whole seconds.
+func boundTolerance(o incident.Outage) time.Duration {
+	if o.Patroni {
+		return 1250 * time.Millisecond
+	}
+	return 250 * time.Millisecond
+}
+
+// checkBounds verifies that an outage was neither longer nor shorter than reported.
+func (p *writeHistory) checkBounds(o incident.Outage, from, until time.Duration, of string, errorf func(string, ...any)) {
+	tolerance := boundTolerance(o)
+	wasPrimary := func(member string) bool {
+		return slices.ContainsFunc(p.intervals, func(s writableInterval) bool {
+			return s.n.name == member && s.from <= until+tolerance && (s.until == 0 || s.until >= from-tolerance)
+		})
+	}
+	for _, member := range []string{o.From, o.To} {
+		if member != "" && !wasPrimary(member) {
+			errorf("%s %s was not the primary within these bounds", of, member)
+		}
+	}
+	longest, writableUntil := time.Duration(0), from-tolerance
+	for _, s := range p.intervals {
+		if s.from <= until+tolerance {
+			longest = max(longest, s.from-writableUntil)
+			writableUntil = max(writableUntil, cmp.Or(s.until, until))
+		}
+	}
+	if least := time.Duration(o.AtLeast); longest < least-tolerance {
+		errorf("%s it lasted %v, not at least %v", of, longest, least)
+	}
+}
+
 // intervalAfter returns the interval that ended an outage: the one of the reported member that began closest to at. It
 // returns nil if there is none.
 func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found *writableInterval) {
@@ -190,7 +232,7 @@ func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
 func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage) (found *writableInterval) {
 	at, late := simTimeOf(o.Began), reportTolerance
-	if o.AtMost { // it may have begun to write later than other members report
+	if !isExact(o) { // it may have begun to write later than other members report
 		late = maxTimeToFirstWrite
 	}
 	for i := range slices.Backward(p.intervals) {
@@ -213,11 +255,12 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage
 func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
-		until = simTimeOf(o.Ended) - time.Duration(o.StandbyWait) // when the next primary began to accept writes
+		until = simTimeOf(o.Ended)
 	}
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
+	p.checkBounds(o, from, until, of, errorf)
 	for _, a := range p.acks {
-		if a.at > from+reportTolerance && a.at < until-reportTolerance && !o.AtMost && !a.isInShutdown {
+		if a.at > from+reportTolerance && a.at < until-reportTolerance && isExact(o) && !a.isInShutdown {
 			errorf("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
 			return
 		}
@@ -229,7 +272,7 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	if o.Ended.IsZero() && hasJustBegun {
 		before = p.intervalBefore(before, o)
 	}
-	for o.AtMost && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
+	for !isExact(o) && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
 		before = p.intervalBefore(after, o)
 	}
@@ -238,9 +281,6 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	}
 	if o.Patroni && before != nil && simTimeOf(o.Began) <= before.from+time.Second {
 		return // likewise
-	}
-	if o.From == "" { // the previous leader is unknown
-		return
 	}
 	if before == nil || before.n.name != o.From {
 		errorf("%s the previous primary was not %s", of, o.From)
@@ -251,13 +291,13 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 		return
 	}
 	overlaps := after != nil && p.otherWriterAt(after.n, after.from)
-	if !o.AtMost && !withinTolerance(before.until, from) && !overlaps {
+	if isExact(o) && !withinTolerance(before.until, from) && !overlaps {
 		errorf("%s it began at %.3fs", of, before.until.Seconds())
 	}
 	if after == nil {
 		return
 	}
-	if !o.AtMost && !withinTolerance(after.from, until) {
+	if isExact(o) && !withinTolerance(after.from, until) {
 		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
 	wasRestoredInPlace := slices.ContainsFunc(after.n.w.oracle.committedForks, after.firstWALTip.contains)
@@ -267,9 +307,10 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	// A primary that shuts down after its standbys have replaced it has handed nothing over.
 	handedOver := before.endedByHandover && before.until <= after.from
 	graceful := handedOver || before.lastWALTip != nil && before.endedCleanly
-	if restart := before.n == after.n; restart != (o.Kind == incident.KindRestart) ||
+	isRestart := o.Kind == incident.KindRestart || o.Kind == incident.KindFence
+	if o.Kind != incident.KindUnknown && isRestart != (before.n == after.n) ||
 		o.Kind == incident.KindSwitchover && !graceful ||
-		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && !o.AtMost {
+		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && isExact(o) {
 		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)

@@ -26,14 +26,14 @@ func TestOutageDelayCauses(t *testing.T) {
 	require.Len(t, o.Outages, 1)
 	require.Regexp(t, "; the cluster was paused from .* to .*, which disables automatic restart and failover$",
 		o.Outages[0].Cause)
-	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].PhaseSummary)
 	require.Equal(t, incident.KindPaused, o.Incidents[0].Kind)
 
 	cut := []string{"run 20s", "cut a dcs", "cut b dcs", "cut c dcs", "run 60s", "heal", "run 40s"}
 	o = overviewAfter(append([]string{"cluster a b c"}, cut...)...)
 	require.Len(t, o.Outages, 1)
 	require.Contains(t, o.Outages[0].Cause, "; a, b, c could not reach the DCS from ")
-	require.Contains(t, o.Outages[0].PhaseSummary, " while the DCS was unreachable")
+	require.Contains(t, o.Outages[0].Cause, "a could not reach the DCS to renew its lease")
+	require.Equal(t, incident.KindFence, o.Outages[0].Kind)
 
 	o = overviewAfter(append([]string{"cluster a b c failsafe=on"}, cut...)...)
 	require.Empty(t, o.Outages)
@@ -72,7 +72,7 @@ func TestReportDuringCrashRecovery(t *testing.T) {
 	require.True(t, w.Node("b").pg.streaming && w.Node("c").pg.streaming, w.Status())
 }
 
-// An outage lasts until commits complete, which needs a synchronous standby of the new leader.
+// A report says that commits wait for a synchronous standby of the new leader, and later for how long they did.
 func TestOutageIncludesWaitForStandby(t *testing.T) {
 	s := situation{setup: "cluster a b c synchronous_mode=quorum synchronous_mode_strict=true; run 10s"}
 	play := s.begin(t)
@@ -81,12 +81,16 @@ func TestOutageIncludesWaitForStandby(t *testing.T) {
 	require.True(t, w.RunUntil(time.Minute, w.Node("b").isActiveLeader))
 	s.do(t, play, "freeze c 3s")
 	began := w.now
+	w.Run(500 * time.Millisecond)
+	require.Contains(t, overviewBy(t, w.Node("b")).Outages[0].Commits, "are not known to have resumed")
+	waited := w.now - began
 	_, first, _ := w.writes(10 * time.Second)
+	first += waited
 	require.Greater(t, first, 2*time.Second)
 
 	o := overview(t, w)
-	assert.InDelta(t, (began + first).Seconds(), simTimeOf(o.Outages[0].Ended).Seconds(), 0.6)
-	assert.Regexp(t, `, [23]\.\d s waiting for a synchronous standby$`, o.Outages[0].PhaseSummary)
+	assert.InDelta(t, (began + first).Seconds(), (simTimeOf(o.Outages[0].Ended) + time.Duration(o.Outages[0].StandbyWait)).Seconds(), 0.6)
+	assert.Regexp(t, `^may have waited earlier .*; waited up to [23]\.\d s longer for a synchronous standby of b$`, o.Outages[0].Commits)
 	require.NotEmpty(t, o.Why)
 }
 

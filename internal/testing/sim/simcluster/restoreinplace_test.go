@@ -154,7 +154,6 @@ func TestOverviewReportsRestoreInPlace(t *testing.T) {
 			require.Regexp(t, c.loss, o.Loss.Text)
 			require.Contains(t, o.After, c.after)
 			require.Contains(t, o.Advice, c.advice)
-			require.NotContains(t, o.PhaseSummary, "in phase")
 			require.Empty(t, w.Violations())
 		})
 	}
