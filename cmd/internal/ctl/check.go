@@ -151,7 +151,7 @@ func (a *app) newCheckSession(args []string, timeout time.Duration) (*session, a
 	}
 	options.Service = s.primaryService()
 	describesMember := s.config.Name != "" && s.config.RestAPI.ConnectAddress != ""
-	if describesMember && a.scope() == s.config.Scope {
+	if describesMember && !s.isRemovedMember() && a.scope() == s.config.Scope {
 		options.ExpectedMembers = map[string]string{s.config.Name: s.config.APIURL()}
 	}
 	return s, options, nil

@@ -66,9 +66,11 @@ func (s *session) adaptAdvice(text string) string {
 	return text
 }
 
-// adaptFindings applies adaptAdvice to findings. A member that has left is known only by the name of its replication slot,
+// adaptFindings applies explainRemoval and adaptAdvice to findings.
+// A member that has left is known only by the name of its replication slot,
 // which has underscores where the name of a Pod has hyphens.
 func (s *session) adaptFindings(findings []health.Finding) {
+	s.explainRemoval(findings)
 	for i := range findings {
 		f := &findings[i]
 		f.Cause = s.adaptAdvice(f.Cause)

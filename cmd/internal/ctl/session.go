@@ -92,6 +92,9 @@ func (s *session) warnOfCachedCopy(cached admin.CachedDCSInfo) {
 
 // explainDCSOutage adds advice to the error of an unreachable DCS of which no member has provided a copy.
 func (s *session) explainDCSOutage(outage *admin.DCSOutageError) error {
+	if s.isRemovedMember() {
+		return fmt.Errorf("%s was removed from the cluster: %w; %s", s.config.Name, outage, s.rejoinAdvice())
+	}
 	hint := "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
 	if outage.Remedy != "" {
 		hint += "\nTo restore it, " + outage.Remedy + "."
