@@ -73,6 +73,14 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(reported().Missing) == 2 })
 		require.Equal(t, cluster.ArchiveStatus{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			reported())
+		b.writePause(true) // PostgreSQL then outlives its agent.
+		b.until("the leader is paused", time.Minute, func() bool { return l.node.Report().Paused })
+		l.cancel()
+		require.NoError(t, <-l.done)
+		b.start(l.name)
+		b.until("it is the leader again", time.Minute, func() bool { return b.leader() == l })
+		b.writePause(false)
+		b.until("the restarted agent reports the gap", time.Minute, func() bool { return l.reports(problemcode.ArchiveGap, nowhere[0]) })
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.MissingWALFiles = nil }) // The former leader supplied the files.
 		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problemcode.ArchiveGap) && len(reported().Missing) == 0 })
 		b.start(old.name)

@@ -80,16 +80,26 @@ func (a *BacklogArchiver) status() cluster.ArchiveStatus {
 		hasNoBacklog := len(seen.History.Switches) == 0 || last.Until == 0 && !hasSkipped
 		if hasNoBacklog || last.Timeline == seen.Timeline {
 			a.backlogDone = true // There is no backlog, or an earlier run of this agent has archived it.
-			if last.Timeline == seen.Timeline {
-				a.missingWALFiles = last.Missing
-			}
 			a.backlogStartLSN = 0
+			if last.Timeline == seen.Timeline && len(last.Missing) > 0 { // Report the gap again, and notice when it is closed.
+				a.missingWALFiles = last.Missing
+				a.backlogStartLSN = gapStart(last.Missing[0], seen)
+			}
 		}
 	}
 	if !a.backlogDone {
 		return last
 	}
 	return cluster.ArchiveStatus{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missingWALFiles}
+}
+
+// gapStart returns the position from which ArchiveInheritedWAL covers a missing segment or history file. It is never 0.
+func gapStart(file string, seen postgres.Status) wal.LSN {
+	if timeline, ok := wal.ParseHistoryFileName(file); ok {
+		return max(seen.History.BranchPoint(timeline).LSN, 1)
+	}
+	_, start, _ := wal.ParseSegmentName(file, uint64(seen.Control.WALSegmentSize))
+	return max(start, 1)
 }
 
 // Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
@@ -171,7 +181,8 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
-	a.Problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary, which is noticed within five minutes")
+	a.Problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary with pgBackRest, WAL-G or "+
+		"`pg_basebackup --label=backup`, which is noticed within five minutes; after any other backup, acknowledge archive_gap")
 }
 
 // setLeaderArchivedLSN records the archive position that the leader reported directly, or 0 when the leader is not

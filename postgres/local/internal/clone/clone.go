@@ -236,7 +236,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	// commits for a standby that does not exist yet and may never exist.
 	info := cl.client.CopyConnInfo(pgclient.Replication, from).With("application_name", "pg_basebackup")
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
-		"--label=" + datadir.CloneBackupLabel}
+		"--label=pgregent clone"}
 	if pgsettings.OptionValue(cl.cfg.BasebackupOptions, "checkpoint") == "" {
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}

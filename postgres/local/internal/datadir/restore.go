@@ -26,9 +26,6 @@ import (
 // The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
 // when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// CloneBackupLabel is the label of the base backups from which pgregent creates a replica.
-const CloneBackupLabel = "pgregent clone"
-
 // CopiedSignalContent is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label
 // does not come from a restore.
 const CopiedSignalContent = "copied by pgregent\n"
