@@ -39,6 +39,7 @@ func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
 		if err != nil || !report.Server.Responding {
 			continue
 		}
+		options.Scheduled = true
 		if result := verifier.Verify(ctx, options); result.Incomplete != "" && ctx.Err() == nil {
 			d.log.Warn("scheduled data verification is incomplete", "cause", result.Incomplete)
 		}

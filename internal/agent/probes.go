@@ -1,11 +1,15 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"net"
+	"net/url"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/callbackrunner"
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -14,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -141,10 +146,44 @@ func (p *prober) probeAPIs(ctx context.Context, members []cluster.Member) (resul
 			results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, nil, ""))
 		}
 	}
-	for _, poll := range p.poll(ctx, failed) {
-		results = append(results, probeResultFromError(api.ProbeAPI, poll.Member, poll.Err, remedy))
+	repeated := make([]feature.ProbeResult, len(failed))
+	var wg sync.WaitGroup
+	for i, poll := range p.poll(ctx, failed) {
+		wg.Go(func() {
+			repeated[i] = linkResult(api.ProbeAPI, poll.Member, dialAfterTimeout(ctx, failed[i].APIURL, poll.Err), remedy)
+		})
 	}
-	return results
+	wg.Wait()
+	return append(results, repeated...)
+}
+
+// dialAfterTimeout returns the error of a new connection if a request has timed out and that fails too, and otherwise err.
+func dialAfterTimeout(ctx context.Context, apiURL string, err error) error {
+	address, parseErr := url.Parse(apiURL)
+	if !errors.Is(err, context.DeadlineExceeded) || parseErr != nil {
+		return err
+	}
+	const dialTimeout = 1500 * time.Millisecond // It allows for one lost packet.
+	dialer := hostcache.Dialer{Timeout: dialTimeout}
+	conn, dialErr := dialer.DialContext(ctx, "tcp", net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), address.Scheme)))
+	if dialErr == nil {
+		_ = conn.Close()
+	}
+	if dialErr == nil || ctx.Err() != nil {
+		return err
+	}
+	return dialErr
+}
+
+// linkResult is like probeResultFromError for a request to another machine. A kernel accepts connections however busy its
+// machine is, so a timeout is evidence of a broken link only if no connection was established.
+func linkResult(kind feature.ProbeKind, target string, err error, remedy string) feature.ProbeResult {
+	r := probeResultFromError(kind, target, err, remedy)
+	if op, ok := errors.AsType[*net.OpError](err); errors.Is(err, context.DeadlineExceeded) && (!ok || op.Op != "dial") {
+		r.Outcome = feature.ProbeUnknown
+		r.Remedy = "check the load of this member and of " + target + ", and run `pgregent check` again; if this lasts, " + remedy
+	}
+	return r
 }
 
 func (p *prober) poll(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
@@ -168,7 +207,7 @@ func (p *prober) probeDCSPeers(ctx context.Context) (results []feature.ProbeResu
 			Remedy: "run `pgregent check --timeout 30s`"}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(outcomes)) {
-		results = append(results, probeResultFromError(api.ProbeDCSPeer, name, outcomes[name], remedy))
+		results = append(results, linkResult(api.ProbeDCSPeer, name, outcomes[name], remedy))
 	}
 	return results
 }

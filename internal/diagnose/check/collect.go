@@ -34,6 +34,8 @@ type Facts struct {
 	// Copy is a member's cached copy of the DCS. It is nil if the DCS responded or no member has one.
 	Copy    *rest.DCSSnapshot
 	Members []Member
+	// SettingsChanged reports that the settings in the DCS changed while the members compared themselves.
+	SettingsChanged bool
 	// Verifications holds the results of VerifyData by member. It is nil unless a deep check was requested.
 	Verifications map[string]postgres.Verification
 }
@@ -124,6 +126,7 @@ func Collect(ctx context.Context, source Source, timeout time.Duration) Facts {
 	}
 	wg.Wait()
 	retryFailedLeaderComparisons(querying, source.Client, facts.Members, state.Leader.Name)
+	facts.SettingsChanged = haveSettingsChanged(querying, source, facts, timeout/8)
 	repollPlannedOperations(ctx, source.Client, facts.Members, state.Leader.Name)
 	facts.At = time.Now()
 	return facts

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -79,6 +80,29 @@ func (m Member) comparisonFailedUnexpectedly(leader Member) bool {
 	hasFailedProbe := m.Comparison != nil && m.Comparison.Error != ""
 	bothRun := m.Status.HasPosition && leader.Status.HasPosition
 	return hasFailedProbe && bothRun && leader.Comparison != nil
+}
+
+// haveSettingsChanged reads the DCS again if a member has found a difference, and reports whether the settings have changed.
+func haveSettingsChanged(ctx context.Context, source Source, facts Facts, timeout time.Duration) bool {
+	hasDifferences := func(m Member) bool { return m.Comparison != nil && len(m.Comparison.Differences) > 0 }
+	if facts.DCSErr != nil || !slices.ContainsFunc(facts.Members, hasDifferences) {
+		return false
+	}
+	read := readDCS(ctx, source.ReadDCS, timeout)
+	return read.err == nil && slices.ContainsFunc([]string{cluster.KeyConfig, cluster.KeyProtected}, func(key string) bool {
+		before, _ := facts.Snapshot.Item(key)
+		after, _ := read.snapshot.Item(key)
+		return before.Version != after.Version
+	})
+}
+
+// isApplyingSettings reports whether the member or the leader may have been compared before it applied the latest change.
+func (e *evaluation) isApplyingSettings(m Member) bool {
+	leader, _ := e.respondingMember(e.clusterState.Leader.Name)
+	here, there := m.agentStatus(), leader.agentStatus()
+	isBehind := func(version uint64) bool { return version != 0 && version != uint64(e.clusterState.Config.Version) }
+	return e.SettingsChanged || isBehind(here.ConfigVersion) || isBehind(there.ConfigVersion) ||
+		here.ProtectedGeneration != there.ProtectedGeneration
 }
 
 // withComparisonProblems adds the result of the requested comparison to the problems in the member's status. Those can

@@ -89,7 +89,8 @@ func (e *evaluation) isProbeFailureExplained(m Member, r feature.ProbeResult) bo
 		return e.hasProblem(m, problemcode.DefaultReadOnly) || e.isInPlannedOutage(m.Name)
 	}
 	concernsEverySession := r.Kind == feature.ProbeLanguage || r.Kind == feature.ProbeLogin && r.Target == ""
-	if concernsEverySession && e.hasProblem(m, problemcode.NewSessionsFail) {
+	if concernsEverySession && e.hasProblem(m, problemcode.NewSessionsFail) ||
+		r.IsLoginTimeout() && e.hasProblem(m, problemcode.NewSessionsBlocked) {
 		return true
 	}
 	hasAlarm := slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Member == m.Name && f.Severity != OK })
@@ -150,6 +151,9 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		}
 		if !slices.Contains(g.members, e.clusterState.Leader.Name) {
 			severity = Warning
+		}
+		if g.IsLoginTimeout() { // If that lasts, the member itself reports new_sessions_blocked.
+			g.Outcome, g.Remedy = feature.ProbeUnknown, "check the load of the machine, and run `pgregent check --timeout 30s`"
 		}
 	case feature.ProbeSocket, feature.ProbeLanguage: // Other sessions still work.
 		severity = Warning

@@ -1,8 +1,13 @@
 package check
 
 import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func failProbe(m *Member, kind feature.ProbeKind, target string) {
@@ -12,4 +17,14 @@ func failProbe(m *Member, kind feature.ProbeKind, target string) {
 
 func (f *fixture) plan(m *Member, settling bool) {
 	m.Status.Pgregent.Planned = api.PlannedOperation{Kind: "restart", OfLeader: m == f.pg1, Settling: settling}
+}
+
+func TestLoginTimeoutIsNotAFailure(t *testing.T) {
+	f := healthy()
+	f.pg1.Probes.Results = append(f.pg1.Probes.Results,
+		feature.ProbeResult{Kind: feature.ProbeLogin, Target: "shop", Outcome: feature.ProbeFailed, Error: feature.ProbeTimeoutError})
+	result := f.evaluate()
+	require.Equal(t, Unknown, result.Verdict)
+	require.Equal(t, problemcode.NotTested, result.Findings[0].Code)
+	require.Contains(t, result.Writes, "unknown")
 }

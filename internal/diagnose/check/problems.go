@@ -37,6 +37,10 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		if turnsClientsAway && m.Name == e.clusterState.Leader.Name {
 			severity = Critical
 		}
+		if p.Code == problemcode.SettingDiffers && e.isApplyingSettings(m) {
+			severity, remedy = OK, "run `pgregent check` again"
+			p.Cause += ", but the members have not all applied the latest change of the configuration"
+		}
 		e.addFindingAs(severity, p.Code, m.Name, p.Cause, remedy)
 	}
 }

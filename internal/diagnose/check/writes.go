@@ -3,6 +3,7 @@ package check
 import (
 	"slices"
 
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -38,6 +39,8 @@ func (e *evaluation) describeWrites() string {
 		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
 	case slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.FailoverImpossible }):
 		return "applications can write to " + name + ", but no member could take over if it failed"
+	case slices.ContainsFunc(leader.Probes.Results, feature.ProbeResult.IsLoginTimeout):
+		return "it is unknown whether applications can write, because a login to " + name + " has timed out"
 	}
 	return "applications can write to " + name
 }

@@ -70,3 +70,12 @@ type ProbeResult struct {
 	SQLState string `json:"sqlstate,omitempty"`
 	Remedy   string `json:"remedy,omitempty"`
 }
+
+// ProbeTimeoutError is the Error of a probe to which the server has not responded.
+const ProbeTimeoutError = "the server did not respond in time"
+
+// IsLoginTimeout reports whether a login has only timed out. It may succeed with more time.
+func (r ProbeResult) IsLoginTimeout() bool {
+	const queryCanceled = "57014"
+	return r.Kind == ProbeLogin && (r.Error == ProbeTimeoutError || r.SQLState == queryCanceled)
+}

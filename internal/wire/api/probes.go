@@ -26,11 +26,11 @@ type Probes struct {
 	Results []feature.ProbeResult `json:"results"`
 }
 
-// UnreachableMembers returns the members whose REST API or DCS server could not be reached.
+// UnreachableMembers returns the members whose REST API or DCS server could not be reached, or has not responded in time.
 func (p Probes) UnreachableMembers() (names []string) {
 	for _, r := range p.Results {
-		isLink := r.Kind == ProbeAPI || r.Kind == ProbeDCSPeer
-		if isLink && r.Outcome == feature.ProbeFailed && !slices.Contains(names, r.Target) {
+		isLink := (r.Kind == ProbeAPI || r.Kind == ProbeDCSPeer) && r.Target != ""
+		if isLink && r.Outcome != feature.ProbePassed && !slices.Contains(names, r.Target) {
 			names = append(names, r.Target)
 		}
 	}

@@ -110,6 +110,10 @@ var (
 	// first.
 	DataDamaged = defineDegrading("data_damaged", critical)
 
+	// At least two scheduled verifications in a row were incomplete, so damage may go unnoticed.
+	// Remedy: Correct the cause, and run `pgregent check --deep`.
+	VerificationIncomplete = define("verification_incomplete", warning)
+
 	// A tablespace or the target of a link such as `pg_wal` is missing or empty.
 	// Remedy: [Mount the file system](docs/tasks/repair.md#a-tablespace-or-the-wal-directory-is-not-mounted).
 	DataDirIncomplete = define("data_dir_incomplete", warning)
@@ -195,7 +199,8 @@ var (
 
 	// The archive lacks WAL that the leader does not have.
 	// Remedy: Archive the named files from the former leader's `pg_wal` if they are still there. Otherwise take a new
-	// base backup of the primary now. The problem then clears within five minutes.
+	// base backup now. The problem clears within five minutes if pgregent
+	// [recognizes the backup](docs/tasks/watch.md#gaps-in-the-wal-archive).
 	ArchiveGap = define("archive_gap", warning)
 
 	// `restore_command` did not return within 3 s when asked for a history file. A failover would take several seconds

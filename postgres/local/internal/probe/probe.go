@@ -121,7 +121,7 @@ func newResult(kind feature.ProbeKind, target string, err error, remedy string) 
 			r.Error += " (" + more + ")"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		r.Error = "the server did not respond in time"
+		r.Error = feature.ProbeTimeoutError
 	default:
 		r.Error = pgclient.DescribeError(err)
 	}

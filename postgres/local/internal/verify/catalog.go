@@ -26,6 +26,8 @@ type relation struct {
 	OID, Name   string
 	DatabaseOID string // of the database in whose catalog it was found
 	Path        string // of the first segment, relative to the data directory
+	// MayBeOrphaned is set for a file that was found without the catalog, and that initdb has not created.
+	MayBeOrphaned bool
 }
 
 // locateBlock returns the file and the byte offset of a block.
@@ -51,7 +53,7 @@ const (
 	// filesSQL stands in for the catalog of a database that accepts no connections, such as template0. A dropped relation
 	// leaves an empty file until the next checkpoint, and an unlogged one has an init fork.
 	filesSQL = `SELECT json_agg(json_build_object('OID', file, 'DatabaseOID', d.oid, 'Path', dir || file,
-			'Name', format('database %I', datname)) ORDER BY file)
+			'Name', format('database %I', datname), 'MayBeOrphaned', file::oid >= 16384) ORDER BY file)
 		FROM pg_database d, pg_tablespace t, pg_control_system(),
 			format('%s/%s/', CASE spcname WHEN 'pg_default' THEN 'base' ELSE format('pg_tblspc/%s/PG_%s_%s', t.oid,
 				current_setting('server_version_num')::int / 10000, catalog_version_no) END, d.oid) dir,

@@ -156,6 +156,11 @@ func (r *verificationRun) verifyRelation(ctx context.Context, rel relation) erro
 	if err := r.checkServerStateUnchanged(ctx); err != nil {
 		return err
 	}
+	if rel.MayBeOrphaned && found == errFileMissing {
+		r.recordSkipReason(fmt.Errorf("%s lacks the file %s, which another member has; allow connections to that database to "+
+			"find out whether it is needed", rel.Name, rel.Path))
+		return nil
+	}
 	r.result.Damage = append(r.result.Damage, fmt.Sprintf("%s (%s): %s", rel.Name, rel.Path, found))
 	return nil
 }

@@ -26,6 +26,8 @@ const (
 // damageError is an error that describes damage, as opposed to a failure to verify.
 type damageError string
 
+const errFileMissing = damageError("the file is missing")
+
 func (d damageError) Error() string { return string(d) }
 
 // scanRelation returns the first defect of a relation. It continues to the end of the longest copy among the servers.
@@ -142,7 +144,7 @@ func classifyFileError(err error) error {
 	case errors.Is(err, io.EOF):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return damageError("the file is missing")
+		return errFileMissing
 	case errors.Is(err, fs.ErrPermission):
 		return damageError("PostgreSQL may not open the file for writing; correcting its owner and mode may be enough")
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.EISDIR):

@@ -33,6 +33,9 @@ type Verifier struct {
 
 	sem  chan struct{} // semaphore, held during a verification
 	last atomic.Pointer[verdict]
+	// incomplete counts the scheduled verifications since the last verdict, and skipReason says why the last of them had none.
+	incomplete atomic.Int32
+	skipReason atomic.Value
 }
 
 // New returns a Verifier with the verdict that is saved in the state directory.
@@ -59,6 +62,12 @@ func (v *Verifier) Verify(ctx context.Context, options feature.VerifyOptions) po
 		result, ok := fsutil.RunOrAbandon(ctx, func() postgres.Verification {
 			defer func() { <-v.sem }()
 			r.recordSkipReason(v.saveVerdict(r.execute(ctx, r.verifyDatabases), len(r.peers) > 0))
+			if r.result.Incomplete == "" {
+				v.incomplete.Store(0)
+			} else if options.Scheduled {
+				v.skipReason.Store(r.result.Incomplete)
+				v.incomplete.Add(1)
+			}
 			v.Log.InfoContext(ctx, "data verification finished", "bytes", r.result.Bytes,
 				"damaged_relations", len(r.result.Damage), "incomplete", r.result.Incomplete)
 			return r.result
@@ -101,9 +110,15 @@ func (v *Verifier) ForgetVerdict() {
 // VerifiedAt returns the time of the last verdict, or the zero time.
 func (v *Verifier) VerifiedAt() time.Time { return v.last.Load().At }
 
-// Problems returns the known damage, with the remedy for a server in the given role. It does no I/O.
+// Problems returns the known damage, with the remedy for a server in the given role, or else the failure of the schedule. It
+// does no I/O.
 func (v *Verifier) Problems(role postgres.Role) []problem.Problem {
 	damage := strings.Join(v.last.Load().Damage, "; ")
+	if damage == "" && v.incomplete.Load() > 1 { // A restart or a switchover can interrupt one.
+		return []problem.Problem{{Code: problemcode.VerificationIncomplete,
+			Cause:  fmt.Sprint("the scheduled verification of the data is repeatedly incomplete: ", v.skipReason.Load()),
+			Remedy: "correct the cause, and run `pgregent check --deep`"}}
+	}
 	if damage == "" {
 		return nil
 	}
