@@ -33,7 +33,8 @@ func verdictMetrics() []Metric {
 			Labels:  []string{"member"},
 			collect: memberDownSinceSamples,
 		}.onlyWhen(hasVerdict),
-		boolGauge("pgregent_failover_possible", "Whether a member would take over if the leader failed now. Absent if unknown.",
+		boolGauge("pgregent_failover_possible",
+			"Whether a member would take over if the leader failed, according to the members' periodic polls. Absent if unknown.",
 			func(r *Report) bool { return *r.Verdict.FailoverPossible }).onlyWhen(hasForecast),
 	}
 }

@@ -40,6 +40,9 @@ func TestStoreFull(t *testing.T) {
 	})
 	require.Less(t, w.AwaitLongestOutage(began, 20*time.Second), delayedSwitchover)
 	require.True(t, leader.IsPrimary())
+	list, _, _ := tool("", rig.ProgramPath("pgregent"), "list", "-c", leader.ConfigFile)
+	t.Log(list)
+	require.Contains(t, list, "applications can write to "+leader.Name)
 
 	require.NoError(t, etcd.RecoverQuota())
 	rig.Eventually(t, 30*time.Second, "failsafe mode ends", func() bool {

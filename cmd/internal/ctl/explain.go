@@ -133,8 +133,10 @@ func (a *app) printClusterSummary(o overview.Overview) {
 
 func (a *app) printMember(m overview.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+cmp.Or(m.ReplicationState, m.State), ", ")
-	if !m.LastContact.IsZero() {
-		state += " since " + formatTime(m.LastContact)
+	if !m.DownSince.IsZero() {
+		state += " since " + formatTime(m.DownSince)
+	} else if !m.LastContact.IsZero() {
+		state += ", last seen " + formatTime(m.LastContact)
 	}
 	a.printHeading(m.Name + " (" + state + ")")
 	if m.Lag != nil {

@@ -63,7 +63,7 @@ func (s *session) printMemberWarnings(o overview.Overview) {
 		}
 		since := ""
 		if !m.LastContact.IsZero() {
-			since = " since " + formatTime(m.LastContact)
+			since = ", last seen " + formatTime(m.LastContact)
 		}
 		consequence := "showing its last state from the DCS"
 		if _, listed := s.status.Member(m.Name); !listed {

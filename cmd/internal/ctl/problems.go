@@ -40,7 +40,8 @@ func (s *session) printOtherProblems(ctx context.Context, o overview.Overview) {
 	for _, p := range all {
 		s.printProblems(strings.Join(reporters[p], ", "), []problem.Problem{p})
 	}
-	if !includes(s.config.Name) {
+	isDown := func(m overview.MemberOverview) bool { return m.Name == s.config.Name && m.State == overview.StateDown }
+	if !includes(s.config.Name) || slices.ContainsFunc(members, isDown) {
 		s.printLocalMemberProblems(ctx)
 	}
 }

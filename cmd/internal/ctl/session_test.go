@@ -158,18 +158,58 @@ func TestTablesShowObservedStates(t *testing.T) {
 	} {
 		responses := statuses()
 		responses[c.key] = c.value
-		for _, command := range []string{"list", "status", "check"} {
-			output := program(t, responses)(command)
+		for _, command := range []string{"list", "status"} {
+			output := program(t, responses)(command, "--verbose") // That of status includes the output of check.
 			require.NotContains(t, output, `"running"`, name)
-			if command != "check" {
-				require.Regexp(t, `\| pg1 .* `+c.row, output, name)
-			}
+			require.Regexp(t, `\| pg1 .* `+c.row, output, name)
 		}
 	}
 
 	responses := statuses()
 	responses["leader"], responses["pg1 down"], responses["pg1 role"] = "nobody", "yes", "primary"
 	require.Regexp(t, `\| pg1 +\| h:5432 +\| +\| unreachable `, program(t, responses)("list"), "a former leader is no replica")
+}
+
+// In failsafe mode, the leader keeps accepting writes after its key has expired in a DCS that rejects writes.
+func TestListWithLeaderThatHasNoKey(t *testing.T) {
+	responses := statuses()
+	responses["leader"] = "nobody"
+	responses["pg1 /patroni"] = strings.Replace(responses["pg1 /patroni"], `"epoch":1`,
+		`"epoch":1,"writable":true,"dcs_write_error":"database space exceeded"`, 1)
+	run := program(t, responses)
+	for _, command := range []string{"list", "status", "explain"} {
+		output := run(command)
+		require.NotContains(t, output, "no leader", command)
+		require.Contains(t, output, "applications can write to pg1", command)
+	}
+	require.Regexp(t, `\| pg1 .* Leader +\| running `, run("list"))
+}
+
+// A former leader starts PostgreSQL only when it has acquired the lease again.
+func TestListWhileFormerLeaderAwaitsLease(t *testing.T) {
+	const stopped = `{"state":"stopped","role":"demoted","pgregent":{"version":"1","was_primary":true,"history_tip":1,
+		"end":{"timeline":1,"lsn":"0/4000000"}`
+	responses := statuses()
+	responses["leader"], responses["status"] = "nobody", `{"optime":67108864}`
+	responses["pg1 /patroni"] = stopped + `}}`
+	output := program(t, responses)("list")
+	require.Contains(t, output, "wait for pg1 to take over")
+	require.NotContains(t, output, "but its PostgreSQL is not running")
+	require.NotContains(t, output, "read the logs")
+
+	responses["pg1 /patroni"] = stopped + `,"problems":["it fails"],"problem_details":[{"code":"postgres_not_running","cause":"it fails"}]}}`
+	require.Contains(t, program(t, responses)("list", "--verbose"), "cannot elect one")
+}
+
+// Only check tests the links between the members, so the other commands say what their forecast rests on.
+func TestForecastNamesItsBasis(t *testing.T) {
+	const basis = "according to the members' periodic polls"
+	responses := statuses()
+	responses["dcs_voters"] = `{"voters":["pg1","pg2","w"]}`
+	run := func(args ...string) string { return strings.Join(strings.Fields(program(t, responses)(args...)), " ") }
+	require.Contains(t, run("list"), basis)
+	require.Equal(t, 2, strings.Count(run("explain", "--verbose"), basis))
+	require.NotContains(t, run("status", "--verbose"), basis)
 }
 
 func TestClientConfigurationWarnsOfOmittedMember(t *testing.T) {

@@ -40,6 +40,14 @@ type Facts struct {
 	Verifications map[string]postgres.Verification
 }
 
+// polls returns the members' statuses as they were received.
+func (f Facts) polls() (polls []api.PollResult) {
+	for _, m := range f.Members {
+		polls = append(polls, api.PollResult{Member: m.Name, Status: m.Status, Err: m.Err})
+	}
+	return polls
+}
+
 // Member holds the responses of one member.
 type Member struct {
 	Name, APIURL string

@@ -42,7 +42,9 @@ type evaluation struct {
 
 // Evaluate returns the verdict for the facts. It reads no clock and performs no I/O.
 func Evaluate(facts Facts, options Options) Result {
-	e := &evaluation{Facts: facts, options: options, clusterState: cluster.FromSnapshot(facts.Snapshot)}
+	e := &evaluation{Facts: facts, options: options}
+	e.Snapshot = forecast.WithServingLeader(facts.Snapshot, facts.polls())
+	e.clusterState = cluster.FromSnapshot(e.Snapshot)
 	result := Result{Verdict: OK, Cluster: facts.Cluster, At: facts.At, Leader: e.clusterState.Leader.Name,
 		Members: []string{}, Findings: []Finding{}, Verifications: facts.Verifications, Proxies: e.connectedProxies()}
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -116,6 +117,7 @@ func (e *evaluation) checkReplication(m Member) {
 	case !running && e.clusterState.Config.Pause:
 		e.addFinding(problemcode.PostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"run `pgregent resume`; the agent does not start PostgreSQL while the cluster is paused")
+	case e.clusterState.Leader.Name == "" && forecast.IsStoppedFormerPrimary(m.Status): // see reportNoLeader
 	case !running:
 		e.addFinding(problemcode.PostgresUnavailable, m.Name, "PostgreSQL is not available: "+m.describeState(),
 			"wait if it is starting or being cloned; otherwise read the logs of the agent and of PostgreSQL")

@@ -10,10 +10,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // DescribeMembers returns the state of every member that has not been removed, sorted by name.
@@ -27,6 +30,41 @@ func DescribeMembers(snap dcs.Snapshot, statuses []api.PollResult) (states []hea
 		states = append(states, state)
 	}
 	return states
+}
+
+// WithServingLeader returns snap with the keys that have expired under a leader that cannot use the DCS. In failsafe mode such a
+// leader keeps accepting writes, and a report that relied on the keys would say that the cluster has none. The result is only
+// for reports.
+func WithServingLeader(snap dcs.Snapshot, statuses []api.PollResult) dcs.Snapshot {
+	i := slices.IndexFunc(statuses, func(a api.PollResult) bool {
+		own := a.Status.Pgregent
+		return a.Err == nil && own != nil && own.Writable && cmp.Or(own.DCSWriteError, own.DCSReadError) != ""
+	})
+	if _, hasLeaderKey := snap.Item(cluster.KeyLeader); hasLeaderKey || i < 0 {
+		return snap
+	}
+	item, _ := snap.Item(lease.KeyLease)
+	record, _ := lease.ParseRecord(item.Value)
+	items := append(slices.Clone(snap.Items), dcs.Item{Key: cluster.KeyLeader, Value: []byte(statuses[i].Member), Session: record.Session})
+	urls := cluster.FromSnapshot(snap).Failsafe.Members
+	for _, a := range statuses {
+		key := cluster.MembersPrefix + a.Member
+		if _, hasKey := snap.Item(key); !hasKey && a.Err == nil && a.Status.Pgregent != nil {
+			m := cluster.Member{APIURL: urls[a.Member], State: a.Status.State, Tags: a.Status.Tags, Pgregent: a.Status.Pgregent.Version}
+			items = append(items, dcs.Item{Key: key, Value: cluster.EncodeMember(m)})
+		}
+	}
+	slices.SortFunc(items, func(a, b dcs.Item) int { return strings.Compare(a.Key, b.Key) })
+	snap.Items = items
+	return snap
+}
+
+// IsStoppedFormerPrimary reports whether a member was the primary, and knows of no fault that keeps its PostgreSQL from starting.
+// While the cluster has no leader, such a member may leave it stopped until it has acquired the lease.
+func IsStoppedFormerPrimary(status api.Status) bool {
+	own := status.Pgregent
+	isStopped := status.State == cluster.StateStopped && own != nil && own.WasPrimary
+	return isStopped && problem.Find(own.ProblemDetails, problemcode.PostgresNotRunning).Code == ""
 }
 
 // allMembers returns, sorted by name, the members that have a key, were polled, or have not been removed, and the unreachable

@@ -37,6 +37,7 @@ type clusterView struct {
 }
 
 func newClusterView(snap dcs.Snapshot, statuses []api.PollResult) *clusterView {
+	snap = WithServingLeader(snap, statuses)
 	c := cluster.FromSnapshot(snap)
 	return &clusterView{Cluster: c, snap: snap, statuses: statuses, absent: c.AbsentMembers(snap)}
 }
@@ -74,6 +75,9 @@ func (s *clusterView) forecastLossOf(members ...string) (f health.Forecast, w *s
 	return simulateFailure(s.snap, s.statuses, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
+// forecastBasis qualifies the forecasts of an overview. Members poll each other only about once a minute, and run no probes for it.
+const forecastBasis = " (according to the members' periodic polls; `pgregent check` tests it now)"
+
 func (s *clusterView) buildOverview(scope string, history History, now time.Time) overview.Overview {
 	var w *simulation
 	s.leaderLossForecast, w, s.successor = s.forecastLossOf(s.Leader.Name)
@@ -94,6 +98,12 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 		o.Survival = DescribeFaultTolerance(s.snap, s.statuses)
 		for _, f := range ForecastEachSite(s.snap, s.statuses) {
 			o.Sites = append(o.Sites, SiteOverview(f, o.Leader))
+		}
+	}
+	if o.Leader != "" && s.leaderLossForecast.Leader != "" {
+		o.FailoverForecast += forecastBasis
+		if o.Survival != "" {
+			o.Survival += forecastBasis
 		}
 	}
 	o.AcceptsWrites = acceptsWrites(s.statusOf(o.Leader))

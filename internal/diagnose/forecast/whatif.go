@@ -54,7 +54,8 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 		}
 		return f, w, next
 	}
-	if next == nil || !next.isRunning() {
+	startsWithLease := next != nil && now.Leader.Name == "" && IsStoppedFormerPrimary(next.Status)
+	if next == nil || !next.isRunning() && !startsWithLease {
 		f.Why = w.whyNoLeader(next)
 		return f, w, nil
 	}

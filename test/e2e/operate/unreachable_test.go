@@ -46,8 +46,8 @@ func TestUnreachableComponents(t *testing.T) {
 
 	old, other = c.AwaitReady(), c.OtherNodes(c.AwaitLeader())[0]
 	old.KillMachine()
-	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable since ")
-	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")
+	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable, last seen ")
+	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable, last seen ")
 	rig.Eventually(t, 30*time.Second, "another member is the leader", func() bool { return c.Leader() != nil && c.Leader() != old })
 	require.NoError(t, os.Remove(filepath.Join(old.DataDir+".pgregent", "events.json")))
 	old.Start()
