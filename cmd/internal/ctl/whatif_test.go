@@ -48,7 +48,7 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 		}))
 		t.Cleanup(api.Close)
 		if statuses[name+" down"] != "" {
-			api.Close()
+			defer api.Close() // The next server could otherwise get the same port.
 		}
 		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1","site":%q,`+
 			`"role":%q}`, api.URL+"/patroni", statuses[name+" site"], statuses[name+" role"])
