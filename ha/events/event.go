@@ -45,9 +45,6 @@ type Event struct {
 	// Last describes the previous leader (BecamePrimary, NoLeader), or the member's own previous run if that ended
 	// without a recorded shutdown (Started).
 	Last *PreviousLeader `json:"last,omitempty"`
-	// Unmonitored reports whether the server went unmonitored for a while after it was last the primary (BecamePrimary,
-	// Follows). It may have accepted writes during that time.
-	Unmonitored bool `json:"unmonitored,omitempty"`
 	// CommitsWait reports whether commits still had to wait for the first synchronous standby (BecamePrimary).
 	CommitsWait bool `json:"commits_wait,omitempty"`
 	// Planned reports whether the server was stopped for a switchover (StoppedWrites).

@@ -46,7 +46,6 @@ func TestEventsOfSwitchover(t *testing.T) {
 			require.Equal(t, "switchover requested; handing over to "+next.name, o.Cause)
 			require.True(t, o.Loss.Certain && o.Loss.Bytes == 0, o.Loss.Text)
 			require.Empty(t, o.Caveat)
-			require.InDelta(t, o.Ended.Sub(o.Began).Seconds(), time.Duration(o.AtLeast).Seconds(), 0.5)
 			require.WithinRange(t, o.Began, asked, o.Ended)
 			require.Less(t, o.Ended.Sub(asked), 5*time.Second)
 		}

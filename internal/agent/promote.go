@@ -50,7 +50,6 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		n.tracer.StartPhase(api.StepPromote)
 		begun := n.host.Now()
 		if err := n.postgres.Promote(ctx, a.Promotion.ID, a.Promotion.Timeline); err != nil {
-			n.eventLog.MayHaveBeenWritable = true
 			return err
 		}
 		n.tasks.clearStepDown()

@@ -153,8 +153,6 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
 		n.writeTracker.RecordWritesStarted(begun, n.host.Now())
-	} else if role == postgres.RolePrimary {
-		n.eventLog.MayHaveBeenWritable = true
 	}
 	return err
 }

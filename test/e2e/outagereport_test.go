@@ -53,9 +53,9 @@ func TestOutageReport(t *testing.T) {
 		i := slices.IndexFunc(gaps, func(g rig.Gap) bool { return g.From.Before(o.Ended) && g.To.After(o.Began) })
 		require.GreaterOrEqual(t, i, 0, "%+v", o)
 		g := gaps[i]
-		t.Logf("%s from %s to %s: write outage %v, reported as %v (at least %v), starting %v after the last "+
+		t.Logf("%s from %s to %s: write outage %v, reported as at most %v, starting %v after the last "+
 			"write and ending %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s",
-			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond), time.Duration(o.AtLeast),
+			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond),
 			o.Began.Sub(g.From), g.To.Sub(o.Ended),
 			o.Cause, o.Why, o.After, o.Loss.Text)
 		require.Less(t, o.Began.Sub(g.From), 500*time.Millisecond)

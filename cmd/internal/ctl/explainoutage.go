@@ -87,19 +87,12 @@ func outageTitle(o incident.Outage) string {
 	return o.Kind + " from " + o.From + " to " + o.To
 }
 
-// outageDuration formats the bounds of the time for which the cluster had no primary.
+// outageDuration formats the upper bound of the time for which the cluster had no primary.
 func outageDuration(o incident.Outage, now time.Time) string {
 	if o.Ended.IsZero() {
 		return "at most " + humanize.Duration(now.Sub(o.Began)) + " so far"
 	}
-	least, most := humanize.Duration(time.Duration(o.AtLeast)), humanize.Duration(o.Ended.Sub(o.Began))
-	switch {
-	case o.AtLeast == 0:
-		return "at most " + most
-	case least == most:
-		return most
-	}
-	return least + " to " + most
+	return "at most " + humanize.Duration(o.Ended.Sub(o.Began))
 }
 
 // formatTime formats t in the local time zone.

@@ -123,7 +123,7 @@ func TestEmbeddedDCSForecast(t *testing.T) {
 	}
 
 	run := withVoters(`{"voters":["pg1","pg2"]}`)
-	require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)needs 2 of its 2 votes`, run("whatif", "--lost", "pg1"))
+	require.Regexp(t, `^OUTAGE: if pg1 fails, (?s:.*)needs 2 of its 2 machines`, run("whatif", "--lost", "pg1"))
 	require.Regexp(t, `^OUTAGE: if pg2 fails, `, run("whatif", "--lost", "pg2"))
 	require.Contains(t, run("list"), "does not survive the loss of either machine")
 

@@ -92,7 +92,7 @@ func (d *Log) RecordCycle(ctx context.Context, m CycleSnapshot) {
 	}
 	m.wallTime, m.clock = date, d.clock
 	m.writeTransitions = d.writeTracker.drainTransitions()
-	m.hasObservationGap, m.stopRequestedAt = d.writeTracker.hasObservationGap, d.writeTracker.stopRequestedAt
+	m.stopRequestedAt = d.writeTracker.stopRequestedAt
 	m.previousHeartbeatAt = d.previousHeader.LastHeartbeatAt
 	all := d.recorder.eventsForCycle(m)
 	if d.writeTracker.acceptsWrites && d.WritableEpoch != 0 {

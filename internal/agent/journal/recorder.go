@@ -46,9 +46,6 @@ type recorderState struct {
 	WritableWALEnd wal.Position `json:"writable_wal_end,omitzero"`
 	// LastWritableAt is when this node was last seen accepting writes.
 	LastWritableAt time.Time `json:"last_writable_at,omitzero"`
-	// MayHaveBeenWritable reports that the server may have accepted writes since the last BecamePrimary or Follows event,
-	// although no event says so.
-	MayHaveBeenWritable bool `json:"may_have_been_writable,omitempty"`
 	// PatroniLastSeenAt is when a Patroni member was last present.
 	PatroniLastSeenAt time.Time `json:"patroni_last_seen_at,omitzero"`
 }
@@ -76,7 +73,6 @@ type CycleSnapshot struct {
 	clock               clockHistory
 	writeTransitions    []writeTransition
 	stopRequestedAt     time.Duration // when the server was asked to stop, if it has not been seen stopped yet
-	hasObservationGap   bool          // the server was unobserved for a while since its last transition
 	previousHeartbeatAt time.Time     // last heartbeat of the previous run
 }
 
@@ -157,8 +153,7 @@ const (
 
 // recordWritesStarted records that this node has started to accept writes.
 func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
-	if !m.Lease.Open { // The server is being fenced, but the lease may have been valid when it started.
-		r.MayHaveBeenWritable = true
+	if !m.Lease.Open { // The server is being fenced.
 		return
 	}
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
@@ -174,8 +169,7 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
-	e.At, e.Unmonitored = m.wallTimeOf(c.latestAt), c.hasObservationGap && r.WasLeader || r.MayHaveBeenWritable
-	r.MayHaveBeenWritable = false
+	e.At = m.wallTimeOf(c.latestAt)
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		e.Since = m.previousHeartbeatAt
 		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
@@ -339,10 +333,9 @@ func (r *recorder) recordObservedLeaderChange(m CycleSnapshot) {
 		r.lastFollowsEvent = e
 		e.At, e.Began = m.wallTimeOf(m.ObservedAt), promotedAt(m, e)
 		if r.WasLeader {
-			e.Unmonitored = m.hasObservationGap || r.MayHaveBeenWritable
 			e.Divergence = cmp.Or(r.Divergence, r.detectExternalDataReplacement(m), &events.Divergence{})
 		}
-		r.noLeaderRecorded, r.WasLeader, r.MayHaveBeenWritable, r.Divergence = false, false, false, nil
+		r.noLeaderRecorded, r.WasLeader, r.Divergence = false, false, nil
 		r.emit(e)
 	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitMembers, policy.ReasonWaitTarget, policy.ReasonNotEligible,
 		policy.ReasonNotBest, policy.ReasonWaitVotes:

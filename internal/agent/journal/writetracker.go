@@ -12,9 +12,8 @@ import (
 type WriteTracker struct {
 	stateKnown         bool
 	acceptsWrites      bool
-	confirmedAt        time.Duration // when acceptsWrites was last confirmed
-	isDown             bool          // that confirmation found no server, as opposed to one that rejects writes
-	hasObservationGap  bool
+	confirmedAt        time.Duration     // when acceptsWrites was last confirmed
+	isDown             bool              // that confirmation found no server, as opposed to one that rejects writes
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
 	isStopDelayed      bool              // the server has responded after a stop request, which may still reach it
 	watchedUntil       time.Duration     // until when a watch on the processes replaces polling; 0 if there is none
@@ -29,7 +28,6 @@ type writeTransition struct {
 	stopWasRequested     bool // the server was asked to stop
 	stopWasDelayed       bool // it was asked to stop, but went on accepting writes for a while
 	exitedCleanly        bool // the postmaster exited with status 0, as it does after a shutdown request
-	hasObservationGap    bool // a gap in the observations may hide further transitions
 }
 
 const (
@@ -39,9 +37,6 @@ const (
 	// promptStopTime is how soon a server must exit for the stop request to count as the end of writes. A slower one
 	// may have received the request late.
 	promptStopTime = 2 * time.Second
-	// maxObservationGap is the gap between two observations in which a server could start to accept writes and exit
-	// again.
-	maxObservationGap = 5 * time.Second
 	// watchLatency is how long a watch may take to report the exit of a process.
 	watchLatency = 50 * time.Millisecond
 	// maxTransitions is more than can happen between two HA cycles.
@@ -128,10 +123,9 @@ func (s *WriteTracker) RecordWritesStarted(begun, now time.Duration) {
 }
 
 func (s *WriteTracker) addTransition(c writeTransition) {
-	s.hasObservationGap = s.hasObservationGap || c.latestAt-s.confirmedAt > maxObservationGap
 	if !s.stateKnown || s.acceptsWrites != c.acceptsWrites {
-		c.earliestAt, c.hasObservationGap = s.confirmedAt, s.hasObservationGap && s.stateKnown
-		s.pendingTransitions, s.hasObservationGap = append(s.pendingTransitions[max(0, len(s.pendingTransitions)+1-maxTransitions):], c), false
+		c.earliestAt = s.confirmedAt
+		s.pendingTransitions = append(s.pendingTransitions[max(0, len(s.pendingTransitions)+1-maxTransitions):], c)
 	}
 	s.stateKnown, s.acceptsWrites, s.confirmedAt = true, c.acceptsWrites, c.latestAt
 }

@@ -188,12 +188,13 @@ func (e *evaluation) checkDCSVoters() {
 			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
 				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"
 		}
-		e.addFinding(problemcode.DCSVoterUnreachable, name, "the embedded DCS on this machine is unreachable, so its vote is missing", remedy)
+		e.addFinding(problemcode.DCSVoterUnreachable, name,
+			"the embedded DCS on this machine is unreachable, so it does not count toward the majority", remedy)
 	}
 	if e.dcsToleratesNoVoterLoss() {
 		e.addFinding(problemcode.DCSTooFewVoters, "",
 			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
-			"add a member or a witness with `pgregent join`, until three machines vote")
+			"add a member or a witness with `pgregent join`, until the DCS runs on three machines")
 	}
 }
 

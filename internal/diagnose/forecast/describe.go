@@ -141,7 +141,7 @@ func describeFailsafe(c cluster.Cluster, statuses []api.PollResult) string {
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s, unless it "+
 		"is an early failover or the leader releases its lease (see /usr/share/doc/pgregent/docs/internals/arguments.md)", formatCount(f.Grants, "failsafe grant"),
-		grantors, formatCount(f.Votes, "vote"))
+		grantors, formatCount(f.Votes, "failsafe vote"))
 }
 
 // formatCount formats a count with its noun.

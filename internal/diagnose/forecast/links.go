@@ -55,8 +55,8 @@ func (w *simulation) recordDCSPartition(voters cluster.DCSVoters) {
 	if len(largest) < voters.Majority() {
 		w.dcsDown = true
 		w.votesSplit = true
-		w.lostMajorityReason = fmt.Sprintf("the embedded DCS needs %d of its %s, and no remaining voter can gather more than %d",
-			voters.Majority(), formatCount(len(voters.Names), "vote"), len(largest))
+		w.lostMajorityReason = fmt.Sprintf("the embedded DCS needs %d of its %s, and at most %d can reach each other",
+			voters.Majority(), formatCount(len(voters.Names), "machine"), len(largest))
 		return
 	}
 	for _, s := range w.survivors {

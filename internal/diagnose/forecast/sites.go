@@ -114,7 +114,7 @@ func (w *simulation) remedyForLostWrites(f health.SiteForecast) string {
 	case f.DCSMajorityLost && len(alreadyDown) >= w.missingVotes:
 		return restoreMemberRemedy(strings.Join(alreadyDown, " and "))
 	case f.DCSMajorityLost:
-		return "spread the votes of the DCS over three sites, so that no site has half of them; a witness suffices for the third"
+		return "spread the machines of the DCS over three sites, so that no site has half of them; a witness suffices for the third"
 	case w.dcsDown:
 		return "spread the DCS servers over three sites"
 	case f.Leader != "" && relaxed != d.SynchronousCrossSite && len(w.syncTarget(f.Leader, relaxed).Active) > 0:

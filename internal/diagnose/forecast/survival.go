@@ -51,8 +51,8 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 	case len(machines) == 1:
 		return "The cluster does not survive the loss of its only machine; add two more with `pgregent join`"
 	case len(machines) == 2 && len(voters.Names) == 2:
-		return "The cluster does not survive the loss of either machine automatically, because the DCS needs both " +
-			"votes; add a third member or a witness with `pgregent join`"
+		return "The cluster does not survive the loss of either machine automatically, because the DCS needs both; " +
+			"add a third member or a witness with `pgregent join`"
 	case len(fatal) > 0:
 		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
 	case losesCommits:

@@ -33,7 +33,7 @@ func (w *simulation) recordLostDCSVoters(voters cluster.DCSVoters) {
 		w.dcsDown = true
 		w.missingVotes = voters.Majority() - remaining
 		w.lostMajorityReason = fmt.Sprintf("the embedded DCS needs %d of its %s, and has %d without %s",
-			voters.Majority(), formatCount(len(voters.Names), "vote"), remaining, strings.Join(w.lostVoters, " and "))
+			voters.Majority(), formatCount(len(voters.Names), "machine"), remaining, strings.Join(w.lostVoters, " and "))
 	} else if voters.Embedded() {
 		w.recordDCSPartition(voters)
 	}

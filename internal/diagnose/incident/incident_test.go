@@ -26,7 +26,6 @@ func TestReportWithLogGap(t *testing.T) {
 	require.Len(t, leaders, 3)
 	require.True(t, leaders[0].ApproximateStart, "the start of its term is unknown")
 	require.Len(t, outages, 2)
-	require.Zero(t, outages[0].AtLeast)
 	require.Equal(t, []string{"a"}, outages[0].Missing)
 	require.Equal(t, "not recorded; a was last known to be the primary at 03:03:40",
 		outages[1].Cause)

@@ -29,9 +29,6 @@ func (h *history) outageBetween(last, next term) Outage {
 		o.Missing = append(o.Missing, next.member)
 	}
 	o.UnrecordedLeaders, o.Patroni = h.countUnrecordedLeaders(last, next), patroniMayHaveBeenLeader(last, next)
-	if isDirect := o.UnrecordedLeaders == 0 && !o.Patroni; isDirect && h.wasMonitoredBetween(last, next) {
-		o.AtLeast = events.Seconds(max(next.startEvent.Since.Sub(last.endEvent.At), 0))
-	}
 	o.Kind = classifyOutage(last, next)
 	if last.member != next.member && next.startEvent != nil {
 		o.Why = replaceThisNodeWithName(next.member, next.startEvent.Detail)
@@ -84,7 +81,7 @@ func (h *history) addCommitWaits(o *Outage, next term) {
 	if e := h.commitsResumedEvent(next); e != nil {
 		o.StandbyWait = events.Seconds(e.At.Sub(o.Ended))
 		waits = append(waits, fmt.Sprintf("waited up to %s longer for a synchronous standby of %s",
-			humanize.Duration(time.Duration(o.StandbyWait)), o.To))
+			humanize.Duration(max(time.Duration(o.StandbyWait), 100*time.Millisecond)), o.To))
 	} else if next.startEvent != nil && next.startEvent.CommitsWait {
 		waits = append(waits, fmt.Sprintf("are not known to have resumed, because %s had no synchronous standby", o.To))
 	}
@@ -122,7 +119,7 @@ func classifyOutage(last, next term) string {
 		return KindRestart
 	}
 	// The plan of a leader that had already been replaced when it stopped had no effect.
-	stoppedAsPlanned := wasObserved(stop) && stop.Planned && !stop.At.After(next.from)
+	stoppedAsPlanned := stop != nil && stop.Planned && !stop.At.After(next.from) && (wasObserved(stop) || previous.Complete)
 	switch {
 	case !wasRolledBack && (stoppedAsPlanned || previous.HandedOver):
 		return KindSwitchover
@@ -162,42 +159,6 @@ func patroniMayHaveBeenLeader(last, next term) bool {
 		return last.acquisition().Patroni
 	}
 	return next.acquisition().Patroni
-}
-
-// wasMonitoredBetween reports whether both members recorded everything that their servers did between two terms. Otherwise
-// one of them may have been the primary for a while: its agent hung, its server restarted and exited immediately, or its host
-// failed before the event was written.
-func (h *history) wasMonitoredBetween(last, next term) bool {
-	if last.recordedStop() == nil || next.startEvent == nil || next.startEvent.Unmonitored {
-		return false
-	}
-	// Only a later event of the last leader shows that its log covers this time.
-	if e := h.nextRoleEvent(last); e == nil || e.Unmonitored {
-		return false
-	}
-	restarts := 0
-	for e := range h.eventsSince(last.endEvent.At, eventlog.Decided) {
-		if e.At.After(next.from) {
-			break
-		}
-		if e.Member == last.member && e.Reason == string(policy.ReasonRestarting) {
-			restarts++
-		}
-	}
-	isOnlyFinalStart := restarts == 0 || restarts == 1 && last.member == next.member
-	return isOnlyFinalStart && !h.wasAgentDown(last.member, last.endEvent.At, next.from) &&
-		!h.wasAgentDown(next.member, last.endEvent.At, next.from)
-}
-
-// wasAgentDown reports whether the member's log ends before to and resumes with a start of its agent after from. The log of a
-// state directory that was rolled back looks the same, so anything may have happened in that time.
-func (h *history) wasAgentDown(member string, from, to time.Time) bool {
-	for _, e := range h.events[h.indexAt(from):] {
-		if e.Member == member && (e.Kind == events.Started || e.At.After(to)) {
-			return e.Kind == events.Started || e.Kind == events.LogGap
-		}
-	}
-	return false
 }
 
 // describeMissingEvents says whose events an outage lacks, or returns "".

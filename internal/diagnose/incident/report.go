@@ -89,16 +89,11 @@ func (h *history) eventsOfKind(kinds ...string) func(yield func(*events.Event) b
 // should stop early, because there may be a thousand outages.
 func (h *history) eventsSince(at time.Time, kinds ...string) func(yield func(*events.Event) bool) {
 	return func(yield func(*events.Event) bool) {
-		for _, e := range h.events[h.indexAt(at):] {
-			if slices.Contains(kinds, e.Kind) && !yield(e) {
+		i, _ := slices.BinarySearchFunc(h.events, at, func(e *events.Event, at time.Time) int { return e.At.Compare(at) })
+		for ; i < len(h.events); i++ {
+			if slices.Contains(kinds, h.events[i].Kind) && !yield(h.events[i]) {
 				return
 			}
 		}
 	}
-}
-
-// indexAt returns the index of the first event that is not before at.
-func (h *history) indexAt(at time.Time) int {
-	i, _ := slices.BinarySearchFunc(h.events, at, func(e *events.Event, at time.Time) int { return e.At.Compare(at) })
-	return i
 }

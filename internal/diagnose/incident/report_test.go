@@ -33,7 +33,6 @@ func TestReportOfFailover(t *testing.T) {
 	o := outages[0]
 	require.Equal(t, incident.KindFailover, o.Kind)
 	require.Equal(t, []any{at(100), at(109), []string{"a"}, "a", "b"}, []any{o.Began, o.Ended, o.Missing, o.From, o.To})
-	require.Zero(t, o.AtLeast)
 	require.Equal(t, "b was the best of 2", o.Why)
 	require.False(t, o.Loss.Certain)
 }
@@ -61,7 +60,7 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 	require.Contains(t, outages[len(outages)-1].Loss.Text, "unknown; a rejoined")
 }
 
-// Patroni members record no events, so a report gives no lower bound, rules out no loss, and says why.
+// Patroni members record no events, so a report rules out no loss, and says why.
 func TestReportWithPatroniMembers(t *testing.T) {
 	start := events.Event{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1}
 	stop := events.Event{At: at(50), Since: at(50), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: eventlog.ReasonCrashed}
@@ -82,7 +81,6 @@ func TestReportWithPatroniMembers(t *testing.T) {
 		var got []string
 		for _, o := range outages {
 			got = append(got, o.Kind+" "+o.From+" "+o.To)
-			require.Zero(t, o.AtLeast, name)
 			require.False(t, o.Loss.Certain, name)
 			require.Contains(t, o.Caveat, "Patroni members keep no event log", name)
 		}
@@ -102,11 +100,10 @@ func TestReportAfterRollback(t *testing.T) {
 	o := outages[0]
 	require.Equal(t, []any{incident.KindUnknown, at(10), at(102), []string{"a"}}, []any{o.Kind, o.Began, o.Ended, o.Missing})
 	require.Regexp(t, "^not recorded", o.Cause)
-	require.Zero(t, o.AtLeast)
 	require.False(t, o.Loss.Certain)
 }
 
-// A new leader whose agent notices the promotion late has only a wide interval for it, and the outage keeps both bounds.
+// A new leader whose agent notices the promotion late has only a wide interval for it. The outage has the outer bounds.
 func TestReportWithDelayedFirstCycle(t *testing.T) {
 	_, outages := incident.Reconstruct([]events.Event{
 		{At: at(0), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
@@ -115,7 +112,7 @@ func TestReportWithDelayedFirstCycle(t *testing.T) {
 		{At: at(14), Member: "a", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
 	}, at(200))
 	o := outages[0]
-	require.Equal(t, []any{at(9), at(13), events.Seconds(time.Second)}, []any{o.Began, o.Ended, o.AtLeast})
+	require.Equal(t, []any{at(9), at(13)}, []any{o.Began, o.Ended})
 }
 
 // A restart of a member that did not record becoming the leader implies that it was the leader before.
@@ -129,7 +126,6 @@ func TestReportWithUnrecordedStart(t *testing.T) {
 	require.True(t, leaders[1].ApproximateStart)
 	require.Len(t, outages, 2)
 	require.Equal(t, at(15), outages[1].Ended)
-	require.Zero(t, outages[0].AtLeast+outages[1].AtLeast)
 }
 
 // A leader whose agent was stalled can record its promotion after that of its successor.

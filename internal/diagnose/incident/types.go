@@ -42,8 +42,6 @@ type Outage struct {
 	// these times, so their difference is an upper bound. Ended is zero if no later primary is recorded.
 	Began time.Time `json:"began"`
 	Ended time.Time `json:"ended,omitzero"`
-	// AtLeast is a lower bound of the duration. It is 0 unless both members recorded everything that their servers did.
-	AtLeast events.Seconds `json:"at_least,omitempty"`
 	// StandbyWait is how long after Ended the commits of To waited for a synchronous standby at most. It is 0 if no end of such
 	// a wait is recorded.
 	StandbyWait events.Seconds `json:"standby_wait,omitempty"`

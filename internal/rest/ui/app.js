@@ -117,7 +117,6 @@ const decodeOutage = raw => ({
 	kind: raw.kind,
 	start: parseTime(raw.began),
 	end: parseTime(raw.ended),
-	atLeast: (raw.at_least ?? 0) * SECOND,
 	oldLeader: raw.from,
 	newLeader: raw.to,
 	cause: raw.cause,
@@ -545,13 +544,7 @@ const outageKind = ({ kind }) => OUTAGE_KINDS[kind] ?? { ...OUTAGE_KINDS.vacancy
 const outageName = outage => outageKind(outage).name
 const outageEnd = outage => outage.end || clock()
 const outageDuration = outage => outageEnd(outage) - outage.start
-
-// downtime formats the bounds of the time for which the cluster had no primary.
-function downtime(outage) {
-	const [least, most] = [outage.atLeast, outageDuration(outage)].map(duration => formatDuration(duration))
-	if (!outage.atLeast) return `at most ${most}`
-	return least === most ? most : `${least} to ${most}`
-}
+const downtime = outage => `at most ${formatDuration(outageDuration(outage))}`
 
 function leaderChange({ oldLeader, newLeader }) {
 	return oldLeader && oldLeader === newLeader ? oldLeader : `${oldLeader ?? 'unknown'} → ${newLeader ?? 'none'}`

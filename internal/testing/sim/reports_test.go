@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/testing/sim"
 )
@@ -17,9 +16,8 @@ func TestReportErrorsAreDetected(t *testing.T) {
 		"leader":                func(l *leadership, _ *outage) { l.Member = "x" },
 		"start of a leadership": func(l *leadership, _ *outage) { l.From = l.From.Add(-time.Minute) },
 		"end of a leadership":   func(l *leadership, _ *outage) { l.Until = l.From.Add(10 * time.Minute) },
-		"start of an outage":    func(_ *leadership, o *outage) { o.AtLeast, o.Began = 0, o.Began.Add(2*time.Second) },
-		"end of an outage":      func(_ *leadership, o *outage) { o.AtLeast, o.Ended = 0, o.Ended.Add(-2*time.Second) },
-		"lower bound":           func(_ *leadership, o *outage) { o.AtLeast += events.Seconds(2 * time.Second) },
+		"start of an outage":    func(_ *leadership, o *outage) { o.Began = o.Began.Add(2 * time.Second) },
+		"end of an outage":      func(_ *leadership, o *outage) { o.Ended = o.Ended.Add(-2 * time.Second) },
 		"previous leader":       func(_ *leadership, o *outage) { o.From = "x" },
 		"next leader":           func(_ *leadership, o *outage) { o.To = "x" },
 		"kind of outage":        func(_ *leadership, o *outage) { o.Kind = otherKind(o.Kind) },

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -38,7 +37,7 @@ func outage(o incident.Outage, began time.Time, took time.Duration, notes map[ti
 }
 
 func switchover(from, to string, at time.Time) incident.Outage {
-	return outage(incident.Outage{Kind: incident.KindSwitchover, From: from, To: to, AtLeast: events.Seconds(190 * time.Millisecond),
+	return outage(incident.Outage{Kind: incident.KindSwitchover, From: from, To: to,
 		Cause: "an operator requested a switchover to " + to, Why: "named in the switchover request",
 		Loss:  noLoss(to + " had all WAL before it was promoted"),
 		After: from + " rejoined as a replica of " + to + " after 0.9 s",

@@ -236,7 +236,7 @@ func TestChart(t *testing.T) {
 	})()`)
 	do(b, chromedp.MouseClickXY(at[0], at[1]))
 	b.untilText("#outage", healthy().Outages[3].Cause)
-	require.Equal(t, "Switchover: no primary for 0.2 s to 0.3 s", b.textOf("#outage-title"))
+	require.Equal(t, "Switchover: no primary for at most 0.3 s", b.textOf("#outage-title"))
 	require.Equal(t, "#2026-05-13T12:00:00.000Z", js[string](b, `location.hash`), "the URL identifies the outage")
 
 	do(b, chromedp.DragAndDropXY(at[0]-200, at[1], at[0], at[1]))
@@ -395,11 +395,7 @@ func TestAllOutages(t *testing.T) {
 	for i, o := range all.Outages {
 		exactly := func(t time.Time) string { return t.Format("2006-01-02 15:04:05.000 -07:00") }
 		leaders := map[bool]string{true: o.To, false: o.From + " → " + o.To}[o.From == o.To]
-		most := "at most "
-		if o.AtLeast > 0 {
-			most = fmt.Sprintf("%.3f s to ", time.Duration(o.AtLeast).Seconds())
-		}
-		want := []string{fmt.Sprintf("no primary for %s%.3f s", most, o.Ended.Sub(o.Began).Seconds()),
+		want := []string{fmt.Sprintf("no primary for at most %.3f s", o.Ended.Sub(o.Began).Seconds()),
 			exactly(o.Began) + " to " + exactly(o.Ended), leaders, o.Cause, o.Why, o.Loss.Text, o.After, o.Advice}
 		for _, n := range o.Decisions {
 			want = append(want, exactly(n.At)+n.Member+n.Detail+" "+n.Reason)

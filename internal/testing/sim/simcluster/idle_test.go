@@ -109,7 +109,7 @@ func TestIdleCrashIsDatedPrecisely(t *testing.T) {
 	situation{}.do(t, play, "kill-postgres a;run 30s")
 	outage := overview(t, w).Outages[0]
 	require.InDelta(t, crashedAt.Seconds(), simTimeOf(outage.Began).Seconds(), 0.2)
-	require.InDelta(t, outage.Ended.Sub(outage.Began).Seconds(), time.Duration(outage.AtLeast).Seconds(), 1)
+	require.Empty(t, outage.Missing)
 }
 
 // TestHeartbeatStreamIsAsFastAsRequests fails the leader at different moments between two heartbeats.

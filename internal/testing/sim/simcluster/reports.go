@@ -1,7 +1,6 @@
 package simcluster
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -35,9 +34,6 @@ type ack struct {
 	at     time.Duration
 	n      *Node
 	record *walRecord
-	// isInShutdown marks a commit that was still waiting for a standby at a fast shutdown. The model completes it, as the
-	// worst case for durability. PostgreSQL terminates its session, so it does not show that writes were accepted.
-	isInShutdown bool
 }
 
 func (p *writeHistory) beginInterval(n *Node) {
@@ -71,7 +67,7 @@ func (p *writeHistory) recordAck(n *Node, r *walRecord) {
 	if n.isRemote {
 		return
 	}
-	p.acks = append(p.acks, ack{n.w.now, n, r, n.pg.state == pgStopping})
+	p.acks = append(p.acks, ack{n.w.now, n, r})
 	for i := range slices.Backward(p.intervals) {
 		if p.intervals[i].n == n {
 			p.intervals[i].ackCount++
@@ -174,11 +170,6 @@ func (p *writeHistory) otherWriterAt(n *Node, at time.Duration) bool {
 	})
 }
 
-// isExact reports whether the bounds of an outage are so close that both of its times count as observed.
-func isExact(o incident.Outage) bool {
-	return o.AtLeast > 0 && o.Ended.Sub(o.Began)-time.Duration(o.AtLeast) <= reportTolerance
-}
-
 // boundTolerance is the tolerance for a time that is reported as a bound. Patroni's timestamps are whole seconds.
 func boundTolerance(o incident.Outage) time.Duration {
 	if o.Patroni {
@@ -187,7 +178,7 @@ func boundTolerance(o incident.Outage) time.Duration {
 	return 250 * time.Millisecond
 }
 
-// checkBounds verifies that an outage was neither longer nor shorter than reported.
+// checkBounds verifies that an outage lasted no longer than reported: both members were primaries within its bounds.
 func (p *writeHistory) checkBounds(o incident.Outage, from, until time.Duration, of string, errorf func(string, ...any)) {
 	tolerance := boundTolerance(o)
 	wasPrimary := func(member string) bool {
@@ -199,16 +190,6 @@ func (p *writeHistory) checkBounds(o incident.Outage, from, until time.Duration,
 		if member != "" && !wasPrimary(member) {
 			errorf("%s %s was not the primary within these bounds", of, member)
 		}
-	}
-	longest, writableUntil := time.Duration(0), from-tolerance
-	for _, s := range p.intervals {
-		if s.from <= until+tolerance {
-			longest = max(longest, s.from-writableUntil)
-			writableUntil = max(writableUntil, cmp.Or(s.until, until))
-		}
-	}
-	if least := time.Duration(o.AtLeast); longest < least-tolerance {
-		errorf("%s it lasted %v, not at least %v", of, longest, least)
 	}
 }
 
@@ -231,10 +212,7 @@ func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found
 // intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
 func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage) (found *writableInterval) {
-	at, late := simTimeOf(o.Began), reportTolerance
-	if !isExact(o) { // it may have begun to write later than other members report
-		late = maxTimeToFirstWrite
-	}
+	at, late := simTimeOf(o.Began), maxTimeToFirstWrite // It may have begun to write later than other members report.
 	for i := range slices.Backward(p.intervals) {
 		s := &p.intervals[i]
 		if s == after || after != nil && s.from >= after.from {
@@ -251,7 +229,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage
 	return found
 }
 
-// checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
+// checkOutage verifies the bounds and the details of a reported outage.
 func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
@@ -259,12 +237,6 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	}
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	p.checkBounds(o, from, until, of, errorf)
-	for _, a := range p.acks {
-		if a.at > from+reportTolerance && a.at < until-reportTolerance && isExact(o) && !a.isInShutdown {
-			errorf("%s a write was acknowledged at %.3fs by %s", of, a.at.Seconds(), a.n.name)
-			return
-		}
-	}
 	after := p.intervalAfter(o, until)
 	before := p.intervalBefore(after, o)
 	// A server that has only just begun to accept writes is not the one whose end began an ongoing outage.
@@ -272,7 +244,7 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	if o.Ended.IsZero() && hasJustBegun {
 		before = p.intervalBefore(before, o)
 	}
-	for !isExact(o) && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
+	for o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
 		before = p.intervalBefore(after, o)
 	}
@@ -290,15 +262,8 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 		errorf("%s the next primary was not %s", of, o.To)
 		return
 	}
-	overlaps := after != nil && p.otherWriterAt(after.n, after.from)
-	if isExact(o) && !withinTolerance(before.until, from) && !overlaps {
-		errorf("%s it began at %.3fs", of, before.until.Seconds())
-	}
 	if after == nil {
 		return
-	}
-	if isExact(o) && !withinTolerance(after.from, until) {
-		errorf("%s it ended at %.3fs", of, after.from.Seconds())
 	}
 	wasRestoredInPlace := slices.ContainsFunc(after.n.w.oracle.committedForks, after.firstWALTip.contains)
 	if o.Kind == incident.KindRestore && (after.n.wasRestored || wasRestoredInPlace) {
@@ -310,7 +275,7 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	isRestart := o.Kind == incident.KindRestart || o.Kind == incident.KindFence
 	if o.Kind != incident.KindUnknown && isRestart != (before.n == after.n) ||
 		o.Kind == incident.KindSwitchover && !graceful ||
-		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && isExact(o) {
+		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && o.Caveat == "" {
 		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)
