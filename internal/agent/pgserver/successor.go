@@ -27,36 +27,50 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		return nil
 	}
 	var (
-		sender        postgres.Walsender
-		goal          wal.LSN
-		goalAt        time.Duration
-		firstReplayed wal.LSN
+		goal, received, firstReplayed wal.LSN
+		goalAt, receivedAt            time.Duration
 	)
+	sender, err := s.awaitSender(ctx, candidate, api.CandidateReplayTimeout, func(w postgres.Walsender, _ wal.LSN) bool {
+		now := s.Host.Now()
+		firstReplayed = cmp.Or(firstReplayed, w.Replayed)
+		if w.Flushed != received {
+			received = w.Flushed
+			receivedAt = now
+		}
+		if goal == 0 || now-goalAt > policy.MaxReplayLag {
+			goal = w.Flushed
+			goalAt = now
+		}
+		return goal != 0 && api.HasReplayCaughtUp(w.Replayed, goal)
+	})
+	if !errors.Is(err, errSenderBehind) {
+		return err
+	}
+	return &replayLagError{sender: sender, advancing: sender.Replayed > firstReplayed,
+		idle: s.Host.Now()-receivedAt > policy.MaxReplayLag}
+}
+
+// errSenderBehind reports that a standby is connected, but has not reached the awaited position in time.
+var errSenderBehind = errors.New("the standby is behind")
+
+// awaitSender polls the WAL sender of a member until isDone accepts it, and returns its last state. isDone also receives the
+// end of the primary's WAL. After timeout, the error is errSenderBehind if the member is streaming.
+func (s *Server) awaitSender(ctx context.Context, member string, timeout time.Duration,
+	isDone func(w postgres.Walsender, current wal.LSN) bool) (postgres.Walsender, error) {
 	began := s.Host.Now()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
-		senders := s.ObserveNow(ctx).Walsenders
-		i := slices.IndexFunc(senders, func(w postgres.Walsender) bool {
-			return w.ApplicationName == candidate && !w.Logical
-		})
-		if i >= 0 {
-			sender = senders[i]
-			firstReplayed = cmp.Or(firstReplayed, sender.Replayed)
-			if goal == 0 || s.Host.Now()-goalAt > policy.MaxReplayLag {
-				goal = sender.Flushed
-				goalAt = s.Host.Now()
-			}
-			if goal != 0 && api.HasReplayCaughtUp(sender.Replayed, goal) {
-				return nil
-			}
-		}
+		seen := s.ObserveNow(ctx)
+		i := slices.IndexFunc(seen.Walsenders, func(w postgres.Walsender) bool { return w.ApplicationName == member && !w.Logical })
 		switch {
-		case s.Host.Now()-began < api.CandidateReplayTimeout && sched.Sleep(ctx, s.Host, delay):
+		case i >= 0 && isDone(seen.Walsenders[i], seen.Current):
+			return seen.Walsenders[i], nil
+		case s.Host.Now()-began < timeout && sched.Sleep(ctx, s.Host, delay):
 		case ctx.Err() != nil:
-			return ctx.Err()
+			return postgres.Walsender{}, ctx.Err()
 		case i < 0:
-			return fmt.Errorf("%s stopped streaming from the primary, which keeps running", candidate)
+			return postgres.Walsender{}, fmt.Errorf("%s is not streaming from the primary, which keeps running", member)
 		default:
-			return &replayLagError{sender: sender, advancing: sender.Replayed > firstReplayed}
+			return seen.Walsenders[i], errSenderBehind
 		}
 	}
 }
@@ -64,14 +78,17 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 // replayLagError reports that the replay of a candidate is behind.
 type replayLagError struct {
 	sender    postgres.Walsender
-	advancing bool // replay advanced during the wait
+	advancing bool // the candidate reported progress of its replay during the wait
+	idle      bool // the candidate has received no WAL recently, so its last report may be outdated
 }
 
 func (e *replayLagError) Error() string {
-	return fmt.Sprintf("WAL replay on %s is behind (received %v, replayed %v), so the primary keeps running; "+
-		"terminate the queries that block replay there, resume replay if it is paused, "+
-		"or check recovery_min_apply_delay",
-		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed)
+	remedy := "terminate the queries that block replay there, resume replay if it is paused, or check recovery_min_apply_delay"
+	if e.advancing {
+		remedy = "replay advances, so reduce the write load or repeat the request later"
+	}
+	return fmt.Sprintf("WAL replay on %s is behind (it last reported received %v, replayed %v), so the primary keeps running; %s",
+		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed, remedy)
 }
 
 // maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within api.CandidateReplayTimeout.
@@ -85,7 +102,13 @@ func (s *Server) AwaitCandidateCatchUp(ctx context.Context, candidate string, re
 	for waitsWithoutGain := 0; ; {
 		err := s.AwaitCandidateReplay(ctx, candidate)
 		var lag *replayLagError
-		if !errors.As(err, &lag) || !lag.advancing {
+		if !errors.As(err, &lag) {
+			return err
+		}
+		if !lag.advancing && lag.idle {
+			lag.advancing = s.hasReplayedBeyond(ctx, candidate, lag.sender.Replayed)
+		}
+		if !lag.advancing {
 			return err
 		}
 		backlog := lag.sender.Flushed - min(lag.sender.Replayed, lag.sender.Flushed)
@@ -96,6 +119,16 @@ func (s *Server) AwaitCandidateCatchUp(ctx context.Context, candidate string, re
 		}
 		report(fmt.Sprintf("waiting for the candidate to replay %d kB of WAL", backlog>>10))
 	}
+}
+
+// hasReplayedBeyond makes the candidate report its replay position, and reports whether that is beyond the given one. A standby
+// that receives no WAL reports only every wal_receiver_status_interval, if at all, so a checkpoint gives it WAL to confirm.
+func (s *Server) hasReplayedBeyond(ctx context.Context, candidate string, replayed wal.LSN) bool {
+	if s.postgres.Checkpoint(ctx) != nil {
+		return false
+	}
+	_, err := s.awaitSender(ctx, candidate, policy.MaxReplayLag, func(w postgres.Walsender, _ wal.LSN) bool { return w.Replayed > replayed })
+	return err == nil
 }
 
 // candidateReceiveTimeout is how long the candidate of a switchover has to receive the WAL written so far.
@@ -110,25 +143,14 @@ func (s *Server) AwaitCandidateFlush(ctx context.Context, target string) error {
 	if target == "" || target == cluster.RemotePrimary {
 		return nil
 	}
-	began := s.Host.Now()
-	seen := s.ObserveNow(ctx)
-	mark := seen.Current
-	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
-		i := slices.IndexFunc(seen.Walsenders, func(w postgres.Walsender) bool { return w.ApplicationName == target })
-		switch {
-		case i >= 0 && mark != 0 && seen.Walsenders[i].Flushed >= mark:
-			return nil
-		case s.Host.Now()-began < candidateReceiveTimeout && sched.Sleep(ctx, s.Host, pause):
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case i < 0:
-			return fmt.Errorf("%s is not streaming from the primary, which keeps running", target)
-		default:
-			return fmt.Errorf("%s did not catch up within %v (flushed %v of %v), so the primary keeps running; "+
-				"check its WAL receiver and the network", target, candidateReceiveTimeout, seen.Walsenders[i].Flushed, mark)
-		}
-		if seen = s.ObserveNow(ctx); mark == 0 {
-			mark = seen.Current // The first observation failed.
-		}
+	var mark wal.LSN
+	sender, err := s.awaitSender(ctx, target, candidateReceiveTimeout, func(w postgres.Walsender, current wal.LSN) bool {
+		mark = cmp.Or(mark, current)
+		return mark != 0 && w.Flushed >= mark
+	})
+	if errors.Is(err, errSenderBehind) {
+		return fmt.Errorf("%s did not catch up within %v (flushed %v of %v), so the primary keeps running; "+
+			"check its WAL receiver and the network", target, candidateReceiveTimeout, sender.Flushed, mark)
 	}
+	return err
 }
