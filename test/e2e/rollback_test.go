@@ -55,13 +55,13 @@ func TestRollback(t *testing.T) {
 	require.False(t, primary.IsPrimary())
 	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release (see
 	// policy.operatorForcedThisNode), and this agent first read the release when it started. An earlier request
-	// has no effect and times out. Only then is the command repeated; a refusal fails the test.
+	// is refused for that reason. Only then is the command repeated; any other refusal fails the test.
 	rig.Eventually(t, wait, "the failover takes effect", func() bool {
 		if primary.IsPrimary() {
 			return true
 		}
 		out := rig.Pgregent(t).Run(primary, "failover", "--candidate", primary.Name, "--force")
-		if strings.Contains(out.Combined, "status unknown") {
+		if strings.Contains(out.Combined, "not known to be newer") {
 			return false
 		}
 		require.Zero(t, out.ExitCode, out.Combined)

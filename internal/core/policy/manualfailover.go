@@ -90,6 +90,15 @@ func whyFailoverRefused(v View, c Config, d Decision) Cause {
 			"it, then repeat the failover", f.GrantedTo)
 	}
 
+	// A forced request that appeared together with the last write of the lease record is not known to be the newer
+	// one, and never will be (see operatorForcedThisNode). Waiting would only let the operator's command time out.
+	isUnordered := (v.RequestedFor-v.Lease.VersionAge).Abs() <= LeaderlessCycleInterval && v.Lease.Metadata.Target != v.Self.Name
+	isBlocked := d.Obstacle.Disqualifies() || d.Finding == FindingRolledBack || d.Finding == FindingRestored
+	isForced := v.Cluster.Failover.ForcesPromotionOf(v.Self.Name)
+	if isForced && isUnordered && isBlocked && v.RequestedFor > ineligibleCandidateTimeout {
+		return causef("the request is not known to be newer than the loss of the leader; repeat it (%s)", d.IneligibilityDetail())
+	}
+
 	// After a release, the candidate and then the previous leader each have releaseTargetTimeout to acquire the lease. An
 	// obstacle during that time is usually WAL that is still in transit.
 	handingOver := v.Lease.isReleased() && v.timeSinceRelease() <= 2*releaseTargetTimeout(c)
