@@ -64,6 +64,13 @@ func resumableLastLeader(v View, c Config) string {
 	if p, _ := PeerByName(v, m.Name); p.RolledBack {
 		return ""
 	}
+	// A Patroni member does not write the lease record. If the history key has a later timeline than the release, and this node
+	// is on it, then that promotion has already abandoned the WAL that this node lacks, and the previous leader has diverged.
+	latest := v.Cluster.History.Timeline()
+	isSuperseded := latest > v.Lease.Metadata.End.Timeline && v.Server.Branch.End.Timeline == latest
+	if isSuperseded && !v.Cluster.Config.StandbyCluster {
+		return ""
+	}
 	elapsed := v.timeSinceRelease()
 	if presentFor := v.Lease.HolderPresentFor; presentFor > 0 { // It could not resume while it was absent.
 		elapsed = min(elapsed, presentFor)
