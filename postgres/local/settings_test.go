@@ -102,6 +102,36 @@ func TestSettingsThatBreakTheNextStart(t *testing.T) {
 	}
 }
 
+// PostgreSQL checks a library's parameter only when it loads the library, and then only warns. Every new session would get that warning.
+//
+//make:ci
+func TestInvalidParameterOfSessionLibrary(t *testing.T) {
+	for _, major := range pgtest.Versions() {
+		t.Run(major, func(t *testing.T) {
+			r := newRig(t, major, nil).primary()
+			s := with(r.settings(), "session_preload_libraries", "auto_explain", "auto_explain.log_min_duration", "5s")
+			r.refused(r.configure(s))
+			r.refused(r.configure(with(s, "auto_explain.log_min_duration", "soon")), "auto_explain.log_min_duration", "invalid value")
+			r.refused(r.configure(with(s, "auto_explain.sample_rate", "2")), "auto_explain.sample_rate", "valid range")
+			r.refused(r.configure(with(s, "auto_explain.log_analyze", "maybe")), "auto_explain.log_analyze", "Boolean")
+			require.Equal(t, "5s", r.sql("SHOW auto_explain.log_min_duration"))
+		})
+	}
+}
+
+// The agent wraps the restore_command of an included file, so an edit needs Configure, which pgregent reload calls.
+func TestConfigureAppliesIncludedRestoreCommand(t *testing.T) {
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	r.proc.Stop(syscall.SIGINT)
+	r.must(os.WriteFile(r.dir.Join("postgresql.base.conf"), []byte("include 'archive.conf'\n"), 0o600))
+	r.must(os.WriteFile(r.dir.Join("archive.conf"), []byte("restore_command = 'false old'\n"), 0o600))
+	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{})
+	r.must(os.WriteFile(r.dir.Join("archive.conf"), []byte("restore_command = 'false new'\n"), 0o600))
+	_, err := r.Configure(t.Context(), r.settings(), postgres.RoleReplica, postgres.Upstream{})
+	r.must(err)
+	r.eventually("the edit is in effect", func() bool { return strings.Contains(r.sql("SHOW restore_command"), "false new") })
+}
+
 // TestDryRunWithoutDevShm checks that the dry run works without a writable /dev/shm, as PostgreSQL itself can.
 func TestDryRunWithoutDevShm(t *testing.T) {
 	r := newRig(t, postgrestest.NewestVersion(), func(c *Config) {

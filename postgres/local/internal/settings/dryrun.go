@@ -156,7 +156,8 @@ func (r *dryRun) loadLibraries(ctx context.Context, p configItems, parameters ma
 	}
 	out, reason, err := r.runPostgres(ctx, parameters, "-C", variable)
 	if libraries := sessionPreloadLibraries(p); libraries != "" && reason == "" && err == nil {
-		_, reason, err = r.runPostgres(ctx, parameters, "--shared_preload_libraries="+libraries, "-C", variable)
+		// This needs a start, because -C suppresses the warnings about invalid values of the libraries' parameters.
+		reason, err = r.startWithoutData(ctx, parameters, "--shared_preload_libraries="+libraries)
 	}
 	megabytes, _ := strconv.ParseUint(strings.TrimSpace(out.Stdout), 10, 40)
 	return megabytes << 20, reason, err
@@ -192,8 +193,8 @@ func sessionPreloadLibraries(p configItems) string {
 }
 
 // startWithoutData validates the TLS files, pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal
-// memory, up to the point where it looks for pg_wal.
-func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]string) (reason string, err error) {
+// memory, up to the point where it looks for pg_wal. The arguments in more override all others.
+func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]string, more ...string) (reason string, err error) {
 	small := maps.Clone(parameters)
 	maps.Copy(small, map[string]string{"max_connections": "10", "max_wal_senders": "0",
 		"max_prepared_transactions": "0", "max_locks_per_transaction": "10",
@@ -208,7 +209,7 @@ func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]str
 	if r.m.programs.Major() >= 16 {
 		args = append(args, "--reserved_connections=0")
 	}
-	out, reason, err := r.runPostgres(ctx, small, args...)
+	out, reason, err := r.runPostgres(ctx, small, append(args, more...)...)
 	if err != nil {
 		return "", err
 	}
@@ -218,8 +219,14 @@ func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]str
 	if found := identErrorPattern.FindStringSubmatch(out.Stderr); found != nil {
 		return "pg_ident.conf: " + serverlog.StripPositionsAndSecrets(found[1]), nil
 	}
+	if found := invalidValuePattern.FindStringSubmatch(out.Stderr); found != nil {
+		return serverlog.StripPositionsAndSecrets(found[1]), nil
+	}
 	return "", nil
 }
+
+// invalidValuePattern matches the warning with which PostgreSQL ignores an invalid value when a library defines the parameter.
+var invalidValuePattern = regexp.MustCompile(`WARNING:\s+(.*(?:invalid value for parameter|valid range for parameter|requires a Boolean).*)`)
 
 // identErrorPattern matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
 var identErrorPattern = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
