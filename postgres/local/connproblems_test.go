@@ -112,6 +112,30 @@ func TestCatalogLockIsReported(t *testing.T) {
 	r.awaitStatus("cleared", func(st postgres.Status) bool { return st.Responding && len(st.Problems) == 0 })
 }
 
+// A standby replays the lock, and is then reported as locked out too, so that it does not count as starting.
+//
+//make:ci
+func TestCatalogLockIsReportedOnStandby(t *testing.T) {
+	primary := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	primary.sql("CREATE TABLE public.t (i int)")
+	standby := newRig(t, postgrestest.NewestVersion(), nil).follow(primary)
+	require.True(t, standby.Observe(t.Context()).Responding)
+	holder, err := primary.client.ConnectLocal(t.Context(), nil)
+	primary.must(err)
+	primary.must(pgsql.Exec(t.Context(), holder, "BEGIN; LOCK pg_authid; SELECT pg_switch_wal()"))
+
+	var st postgres.Status
+	standby.eventually("the lock is replayed", func() bool {
+		st = standby.Observe(t.Context())
+		return !st.Responding
+	})
+	require.Contains(t, st.LockedOut, "exclusive lock on pg_authid")
+	require.Contains(t, problem.Find(st.Problems, problemcode.LoginFailed).Cause, "pg_authid")
+	standby.awaitStatus("without a session", func(st postgres.Status) bool { return strings.Contains(st.LockedOut, "lock on a system catalog") })
+	pgsql.Close(holder)
+	standby.awaitStatus("cleared", func(st postgres.Status) bool { return st.Responding })
+}
+
 // The data directory is not ready during bootstrap, which must not hide the problem.
 //
 //make:ci
