@@ -131,7 +131,9 @@ func TestCatalogLockIsReportedOnStandby(t *testing.T) {
 	})
 	require.Contains(t, st.LockedOut, "exclusive lock on pg_authid")
 	require.Contains(t, problem.Find(st.Problems, problemcode.LoginFailed).Cause, "pg_authid")
-	standby.awaitStatus("without a session", func(st postgres.Status) bool { return strings.Contains(st.LockedOut, "lock on a system catalog") })
+	standby.awaitStatus("without a session", func(st postgres.Status) bool {
+		return strings.Contains(st.LockedOut, "lock on a system catalog")
+	})
 	pgsql.Close(holder)
 	standby.awaitStatus("cleared", func(st postgres.Status) bool { return st.Responding })
 }

@@ -226,7 +226,7 @@ func (r *dryRun) startWithoutData(ctx context.Context, parameters map[string]str
 }
 
 // invalidValuePattern matches the warning with which PostgreSQL ignores an invalid value when a library defines the parameter.
-var invalidValuePattern = regexp.MustCompile(`WARNING:\s+(.*(?:invalid value for parameter|valid range for parameter|requires a Boolean).*)`)
+var invalidValuePattern = regexp.MustCompile(`WARNING:\s+(.*(?:(?:invalid value|valid range) for parameter|requires a Boolean).*)`)
 
 // identErrorPattern matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
 var identErrorPattern = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
