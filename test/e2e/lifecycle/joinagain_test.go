@@ -1,16 +1,11 @@
 package lifecycle
 
 import (
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -36,7 +31,7 @@ func TestJoinAgain(t *testing.T) {
 	require.Empty(t, preservedFiles(witness), "a current member is only started")
 
 	witness.Stop()
-	expireCertificate(t, witness, pg1)
+	witness.ExpireCertificate(pg1)
 	g.requireRefused(witness, "pgregent member remove", joinWitness...)
 	witness.Start()
 	require.True(t, initrig.Await(func() bool { return strings.Contains(witness.Log(), "pgregent join --witness") }))
@@ -61,17 +56,4 @@ func TestJoinAgain(t *testing.T) {
 	g.awaitNotes(pg2, "after")
 	require.Len(t, preservedFiles(pg2), 2)
 	require.FileExists(t, marker, "the data directory is kept")
-}
-
-// expireCertificate replaces a member's certificate with one that expired an hour ago. signer has the CA's key.
-func expireCertificate(t *testing.T, m, signer *initrig.Member) {
-	ca, err := tls.LoadX509KeyPair(signer.PKIFile("ca.crt"), signer.PKIFile("ca.key"))
-	require.NoError(t, err)
-	pair, err := tls.LoadX509KeyPair(m.PKIFile("member.crt"), m.PKIFile("member.key"))
-	require.NoError(t, err)
-	pair.Leaf.NotBefore = time.Now().AddDate(0, 0, -90)
-	pair.Leaf.NotAfter = time.Now().Add(-time.Hour)
-	der, err := x509.CreateCertificate(rand.Reader, pair.Leaf, ca.Leaf, pair.Leaf.PublicKey, ca.PrivateKey)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(m.PKIFile("member.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
 }

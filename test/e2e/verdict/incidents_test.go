@@ -14,14 +14,17 @@ import (
 )
 
 // incidents holds situations that earlier versions have misreported or overlooked. Each begins with a testbed without members.
+// One without names must be harmless, or be repaired by pgregent.
 var incidents = []condition{{
 	name:   "superuser-password-changed",
 	inject: steps(build(), sql(leader, "ALTER ROLE postgres PASSWORD 'changed by hand'")),
-	names:  "password",
 }, {
 	name:   "logins-refused",
-	inject: steps(build(), deleteSharedMemory(standby)),
-	names:  "shared memory",
+	inject: steps(build(), deleteSharedMemory(standby), awaitSessions(standby)),
+}, {
+	name:   "witness-certificate-expired",
+	inject: returnWitnessWithExpiredCertificate,
+	names:  "certificate",
 }, {
 	name: "collation-stale",
 	inject: steps(build(), sql(leader, "CREATE COLLATION german (PROVIDER = icu, LOCALE = 'de', VERSION = '1')",
@@ -33,13 +36,12 @@ var incidents = []condition{{
 	names:  `slot "?stale`,
 }, {
 	name: "network-partitioned",
-	inject: steps(onMachines(false), each(standbys, func(b *testbed, m *initrig.Member) error {
-		rig.Partition(&b.t, m.Namespace, b.leader.Namespace)
-		if m == b.standbys[0] {
-			rig.Partition(&b.t, m.Namespace, b.standbys[1].Namespace)
+	inject: steps(onMachines(false), func(b *testbed) error {
+		for i, m := range b.Members {
+			rig.Partition(&b.t, m.Namespace, b.Members[(i+1)%len(b.Members)].Namespace)
 		}
 		return nil
-	})),
+	}),
 	names: "network",
 }, {
 	name:   "name-server-down",
@@ -171,6 +173,17 @@ func onMachines(stopsNameServer bool, options ...string) step {
 	}
 }
 
+func returnWitnessWithExpiredCertificate(b *testbed) error {
+	b.leader = b.Init("pg1")
+	b.Join("pg2")
+	witness := b.Join("pg3", "--witness")
+	err := b.awaitOK()
+	witness.Stop()
+	witness.ExpireCertificate(b.leader)
+	witness.Start()
+	return err
+}
+
 // installMinorRelease replaces the files of the running servers with a release whose PL/pgSQL they cannot load.
 func installMinorRelease(b *testbed) error {
 	older, newer := requireProgram(&b.t, "PGREGENT_PG15_OLDER"), requireProgram(&b.t, "PGREGENT_PG15_NEWER")
@@ -189,6 +202,7 @@ func installMinorRelease(b *testbed) error {
 func adoptAgedServer(b *testbed) error {
 	old := &initrig.Member{Dir: filepath.Join(b.RootDir, "old"), PGPort: postgrestest.FreePort(&b.t)}
 	require.NoError(b.t, os.Mkdir(old.Dir, 0o700))
+	b.t.Cleanup(func() { _ = b.shell(old, "pg_ctl stop --mode immediate", "") }) // in case it is not adopted
 	err := b.shell(old, `initdb -N -k -U postgres
 		printf "wal_level = logical\nunix_socket_directories = '$PWD'\n" >> data/postgresql.conf
 		pg_ctl -l log start
@@ -196,7 +210,8 @@ func adoptAgedServer(b *testbed) error {
 		oldest=$(psql -U postgres -Atc 'SELECT min(datfrozenxid::text::int) FROM pg_database')
 		pg_ctl stop
 		head -c 256k /dev/zero > data/pg_xact/07F8
-		pg_resetwal -x $((2040 << 20)) -u $oldest data`, "")
+		pg_resetwal -x $((2040 << 20)) -u $oldest data
+		pg_ctl -l log start`, "")
 	if err == nil {
 		b.buildWith(noOptions, "--adopt", old.Dir+"/data")
 	}

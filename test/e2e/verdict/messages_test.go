@@ -106,6 +106,9 @@ func (b *testbed) diagnose(command string, outputs map[string]string) (verdict, 
 	out, _ := b.console().Command(command) // The exit status of check is its verdict.
 	outputs[command] = out
 	diagnosis := diagnosisPattern.FindStringSubmatch(out)
+	if b.condition.names == "" && (diagnosis == nil && command == "list" || diagnosis != nil && diagnosis[1] == "OK") {
+		return "OK", "", nil
+	}
 	if diagnosis == nil {
 		return "", "", fmt.Errorf("%s gives no verdict", command)
 	}
@@ -118,6 +121,8 @@ func (b *testbed) diagnose(command string, outputs map[string]string) (verdict, 
 	unwrapped := strings.Join(strings.Fields(text), " ")
 	namesRepair := regexp.MustCompile("(?i)"+b.condition.names).MatchString(unwrapped) || strings.Contains(unwrapped, "Remedy: run `")
 	switch codes = slices.Compact(codes); {
+	case b.condition.names == "":
+		return "", "", fmt.Errorf("%s reports a condition that needs no repair", command)
 	case len(codes) != 1 || strings.Contains(text, "Other problems:"):
 		return "", "", fmt.Errorf("%s does not report exactly one problem", command)
 	case !namesRepair:

@@ -120,13 +120,13 @@ func (b *testbed) compareAlerts(verdict string) error {
 			}
 		}
 	}
-	severity := "warning"
-	if verdict == "CRITICAL" {
-		severity = "critical"
+	expected := map[string]string{"OK": "", "CRITICAL": `{labels: '{severity="critical"}', value: 1}`}
+	samples, isListed := expected[verdict]
+	if !isListed {
+		samples = `{labels: '{severity="warning"}', value: 1}`
 	}
 	const gravest = `group by (severity) (ALERTS{alertstate="firing", severity="critical"} or on () ALERTS{alertstate="firing"})`
-	fmt.Fprintf(&test, "    promql_expr_test:\n      - {eval_time: 36m, expr: %q, exp_samples: [{labels: '{severity=%q}', value: 1}]}\n",
-		gravest, severity)
+	fmt.Fprintf(&test, "    promql_expr_test:\n      - {eval_time: 36m, expr: %q, exp_samples: [%s]}\n", gravest, samples)
 	file := filepath.Join(b.RootDir, "alerts_test.yml")
 	require.NoError(b.t, os.WriteFile(file, []byte(test.String()), 0o600))
 	if out, err := exec.Command(requireProgram(&b.t, "PGREGENT_PROMTOOL"), "test", "rules", file).CombinedOutput(); err != nil {
