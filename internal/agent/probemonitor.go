@@ -128,7 +128,8 @@ func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server post
 	for _, r := range results {
 		// The verdict has its own poll, which notices sooner when a member that did not respond has returned.
 		concernsPeer := r.Kind == api.ProbeAPI || slices.Contains(peerProbes, r.Kind)
-		peerResponds := slices.Contains(results, feature.ProbeResult{Kind: api.ProbeAPI, Target: r.Target, Outcome: feature.ProbePassed})
+		peerResponds := slices.Contains(results, feature.ProbeResult{Kind: api.ProbeAPI, Target: r.Target, Outcome: feature.ProbePassed}) ||
+			r.Kind == api.ProbeDCSPeer && strings.HasPrefix(r.Error, api.CertificateRejected)
 		if r.Outcome != feature.ProbeFailed || concernsPeer && !peerResponds {
 			continue
 		}

@@ -213,7 +213,8 @@ func (p *prober) probeDCSPeers(ctx context.Context) (results []feature.ProbeResu
 }
 
 func probeResultFromError(kind feature.ProbeKind, target string, err error, remedy string) feature.ProbeResult {
-	if certificateRejectionReason(err) != "" {
+	if reason := certificateRejectionReason(err); reason != "" {
+		err = errors.New(api.CertificateRejected + reason)
 		remedy = "correct the certificate of " + target + ", or restore the CA file on this member (ca.crt in pki.dir, or cacert)"
 	}
 	if err != nil {

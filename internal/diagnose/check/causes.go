@@ -112,8 +112,9 @@ var consequenceRules = []consequenceRule{{
 	anywhere:   []problem.Code{problemcode.ReplicationFailed},
 	mentioning: "pg_hba.conf",
 }, {
-	causes: []problem.Code{problemcode.NewBinaries},
-	local:  []problem.Code{problemcode.NewSessionsFail, problemcode.DatabaseUnavailable},
+	causes:   []problem.Code{problemcode.NewBinaries},
+	local:    []problem.Code{problemcode.NewSessionsFail, problemcode.DatabaseUnavailable, problemcode.NotTested},
+	anywhere: []problem.Code{problemcode.PostgresVersionDiffers, problemcode.FailoverImpossible},
 }, {
 	causes: []problem.Code{problemcode.DirectoryUnwritable},
 	local:  []problem.Code{problemcode.PathUnwritable, problemcode.RestartWouldFail},

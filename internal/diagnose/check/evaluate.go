@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -188,14 +189,30 @@ func (e *evaluation) checkDCSVoters() {
 			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
 				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"
 		}
-		e.addFinding(problemcode.DCSVoterUnreachable, name,
-			"the embedded DCS on this machine is unreachable, so it does not count toward the majority", remedy)
+		cause := "the embedded DCS on " + name + " is unreachable, so it does not count toward the majority"
+		if reason := e.peerCertificateRejection(name); reason != "" {
+			cause = "the embedded DCS on " + name + " is running, but does not count toward the majority, because " + reason
+			remedy = "check the clock of " + name + ", and replace its certificate as the log of its agent says"
+		}
+		e.addFinding(problemcode.DCSVoterUnreachable, name, cause, remedy)
 	}
 	if e.dcsToleratesNoVoterLoss() {
 		e.addFinding(problemcode.DCSTooFewVoters, "",
 			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
 			"add a member or a witness with `pgregent join`, until the DCS runs on three machines")
 	}
+}
+
+// peerCertificateRejection returns why a member's probe has rejected the certificate of a voter's etcd, or "".
+func (e *evaluation) peerCertificateRejection(voter string) string {
+	for _, m := range e.Members {
+		for _, r := range m.Probes.Results {
+			if r.Kind == api.ProbeDCSPeer && r.Target == voter && strings.HasPrefix(r.Error, api.CertificateRejected) {
+				return r.Error
+			}
+		}
+	}
+	return ""
 }
 
 // dcsToleratesNoVoterLoss reports whether a cluster of several machines has an embedded DCS that needs all its votes.

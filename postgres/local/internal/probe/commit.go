@@ -48,11 +48,13 @@ func (p prober) probeCommit(ctx context.Context, c catalogFacts) feature.ProbeRe
 		err = pgsql.Exec(ctx, conn, commitSQL)
 		pgsql.Close(conn)
 	}
-	if pgclient.IsLibraryOfOtherRelease(err) {
+	hasOtherRelease := pgclient.IsLibraryOfOtherRelease(err)
+	if hasOtherRelease {
 		remedy = p.adviseUrgentRestart()
 	}
 	r := newResult(feature.ProbeCommit, "", cmp.Or(cancelledWait, err), remedy)
-	if !connected || r.SQLState == undefinedObject { // The DO block needs PL/pgSQL, which may have been dropped.
+	// The DO block needs PL/pgSQL, which may have been dropped or replaced.
+	if !connected || r.SQLState == undefinedObject || hasOtherRelease {
 		r.Outcome = feature.ProbeUnknown
 	}
 	return r
