@@ -201,8 +201,9 @@ func (e *evaluation) isDown(name string) bool {
 	return !responds && !m.refusesStatus()
 }
 
-// isOrWasLeader reports whether the member is the leader or, if there is none, may have been.
+// isOrWasLeader reports whether the member is the leader or, if there is none or a new one, may have been.
 func (e *evaluation) isOrWasLeader(name string) bool {
 	leader := e.clusterState.Leader.Name
-	return leader == "" || leader == name
+	m, responds := e.respondingMember(leader)
+	return leader == "" || leader == name || responds && m.isBeingPromoted()
 }

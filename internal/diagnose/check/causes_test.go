@@ -44,6 +44,11 @@ func TestCauses(t *testing.T) {
 			delete(f.keys, "leader")
 			fail(f.pg1, errRefused)
 		}, "member_unreachable (pg1)", "applications cannot write"},
+		{"its successor is being promoted", func(f *fixture) {
+			f.keys["leader"] = "pg2"
+			f.pg2.Status.Pgregent.LeaseLeft = 10
+			fail(f.pg1, errRefused)
+		}, "member_unreachable (pg1)", "until the new leader, pg2, has been promoted"},
 		{"the leader does not respond", func(f *fixture) { fail(f.pg1, errRefused) }, "member_unreachable (pg1)", "unknown"},
 		{"the majority is off", func(f *fixture) {
 			f.loseDCS()

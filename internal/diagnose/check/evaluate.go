@@ -441,9 +441,11 @@ func (e *evaluation) checkLeaderCanCommit() {
 		return
 	}
 	if !leader.agentStatus().Writable && !leader.runsAsPrimary() {
-		e.addFinding(problemcode.LeaderNotWritable, leader.Name,
-			"the leader does not accept writes: "+leader.describeState(),
-			"resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader")
+		remedy := "resolve the other findings; if there are none, read the logs of the agent and of PostgreSQL on the leader"
+		if leader.isBeingPromoted() {
+			remedy = "wait for its promotion; if that does not finish, " + remedy
+		}
+		e.addFinding(problemcode.LeaderNotWritable, leader.Name, "the leader does not accept writes: "+leader.describeState(), remedy)
 		return
 	}
 	if e.hasProblem(leader, problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable) {

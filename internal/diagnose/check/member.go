@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -44,6 +45,11 @@ func (m Member) describeState() string {
 	return text
 }
 
+// isBeingPromoted reports whether the member holds the lease while its server is still in recovery.
+func (m Member) isBeingPromoted() bool {
+	return m.Status.State == cluster.StateRunning && m.Status.HasPosition && m.Status.InRecovery && m.agentStatus().LeaseLeft > 0
+}
+
 // standbyLag returns how far a standby is behind m, and reports whether it streams from m.
 func (m Member) standbyLag(standby Member) (lag rest.StandbyLag, streams bool) {
 	for _, lag := range m.Diagnostics.Standbys {
@@ -80,7 +86,11 @@ func (e *evaluation) reportNoStatus(m Member) {
 	if m.Name == e.clusterState.Leader.Name {
 		severity = Critical
 	}
-	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("%s is down or unreachable: %v", m.Name, m.Err),
+	err := m.Err
+	if request, ok := errors.AsType[*url.Error](err); ok { // The network's error names the address, too.
+		err = request.Err
+	}
+	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("%s is down or unreachable: %v", m.Name, err),
 		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
 	e.checkLastKnownProblems(m)
 }

@@ -287,7 +287,10 @@ function renderHealth() {
 	const current = verdict()
 	const { tone, title, note } = staleReason ? { tone: 'muted', title: 'Unknown', note: `last known state: ${current.title}` } : current
 	const findings = cluster.findings ?? cluster.members.flatMap(({ name, problems }) => problems.map(cause => ({ member: name, cause })))
-	const describe = ({ member, cause, remedy }) => [h('b', null, member ?? cluster.scope), ': ', cause, remedy && `; ${remedy}`]
+	const describe = ({ member, cause, remedy }) => [
+		h('b', null, member ?? cluster.scope), cause.startsWith(`${member} is `) ? cause.slice(member.length) : [': ', cause],
+		remedy && h('span', { class: 'remedy' }, 'Remedy: ', remedy),
+	]
 	const causes = findings.filter(finding => !finding.causedBy)
 	const headline = causes.length && cluster.writes ? `${capitalize(cluster.writes)}.` : cluster.summary
 	const problems = causes.map(finding => {

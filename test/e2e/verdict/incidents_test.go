@@ -73,12 +73,13 @@ var incidents = []condition{{
 	names:  "pgregent backup enable",
 }, {
 	name:   "repository-full",
-	inject: steps(withBackups, shell(leader, "! cat /dev/zero > $ARCHIVE/ballast"), switchWAL),
-	names:  "full|space",
+	inject: steps(withBackups, shell(leader, "! cat /dev/zero > $ARCHIVE/ballast"), writeIncompressibleWAL),
+	names:  "repository is full",
 }, {
-	name:   "repository-unreadable",
-	inject: steps(withBackups, makeRepositoryUnreadable),
-	names:  "permission",
+	name: "repository-unreadable",
+	// The agents of this test may override permissions.
+	inject: steps(withBackups, shell(leader, "cd $ARCHIVE; for f in *; do mv $f .$f; ln -s $f $f; done"), switchWAL),
+	names:  "symbolic links",
 }, {
 	name: "backup-manifest-lost",
 	inject: steps(withBackups, shell(leader, "rm $ARCHIVE/backup/pgregent/2*/backup.manifest"),
@@ -101,8 +102,7 @@ var incidents = []condition{{
 }, {
 	name: "plugin-not-allowed-on-standbys",
 	inject: steps(useVersion("18"), build("--set", "postgresql.parameters.wal_level=logical"),
-		shell(leader, "pgregent edit-config --force --protected --pg output_plugin_libraries=pgoutput"),
-		alterSystem(leader, "SET output_plugin_libraries = pgoutput, test_decoding"),
+		alterSystem(standbys, "SET output_plugin_libraries = pgoutput"),
 		editConfig("slots.cdc.type=logical", "slots.cdc.database=postgres", "slots.cdc.plugin=test_decoding")),
 	names: "output_plugin_libraries",
 }}
@@ -142,19 +142,22 @@ func useVersion(major string) step {
 
 // withBackups creates a cluster with a tested backup in a small file system, which steps know as $ARCHIVE.
 func withBackups(b *testbed) error {
-	return steps(build("--backup", b.mountRepository(), "--set", "postgresql.parameters.wal_level=logical"), awaitRestoreTest)(b)
+	return steps(build("--backup", b.mountRepository(b.archiveDir()), "--set", "postgresql.parameters.wal_level=logical"), awaitRestoreTest)(b)
 }
+
+// writeIncompressibleWAL fills a segment, for which the space that pgregent keeps in reserve does not suffice.
+var writeIncompressibleWAL = steps(sql(leader,
+	"SELECT pg_logical_emit_message(true, 'load', string_agg(uuid_send(gen_random_uuid()), '')) FROM generate_series(1, 500000)"), switchWAL)
 
 var awaitRestoreTest = eventually(shell(leader, "pgregent status | grep -q 'test: *passed'"))
 
-func (b *testbed) mountRepository() string {
-	require.NoError(b.t, os.Mkdir(b.archiveDir(), 0o700))
-	require.NoError(b.t, unix.Mount("tmpfs", b.archiveDir(), "tmpfs", 0, "size=64m,mode=1777"))
-	b.t.Cleanup(func() { _ = unix.Unmount(b.archiveDir(), unix.MNT_DETACH) })
-	return b.archiveDir()
+// mountRepository mounts a small file system, which only this test sees, and returns dir.
+func (b *testbed) mountRepository(dir string) string {
+	require.NoError(b.t, os.MkdirAll(dir, 0o700))
+	require.NoError(b.t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m,mode=1777"))
+	b.t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	return dir
 }
-
-var makeRepositoryUnreadable = steps(shell(leader, "chmod 0 $ARCHIVE/*"), switchWAL)
 
 // onMachines creates a cluster whose members have a machine and a host name each. It can then stop the name server.
 func onMachines(stopsNameServer bool, options ...string) step {

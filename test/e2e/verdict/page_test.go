@@ -19,7 +19,7 @@ func TestPrivilegedStatusPage(t *testing.T) {
 	b := newTestbed(t)
 	defer b.destroy(t)
 	const slowPromotion = "sleep 5" // It makes the failover last long enough to be seen.
-	require.NoError(t, steps(onMachines(false, "--backup", b.mountRepository()), awaitRestoreTest,
+	require.NoError(t, steps(onMachines(false, "--backup", b.mountRepository("/mnt")), awaitRestoreTest,
 		configure(standbys, "postgresql.pre_promote", slowPromotion))(b))
 	lost := b.leader
 	require.NoError(t, page.open(b.standbys[0]))
@@ -29,7 +29,7 @@ func TestPrivilegedStatusPage(t *testing.T) {
 		text, _ := chromedp.Run(page.ctx, chromedp.Evaluate[string]("document.body.innerText"))
 		require.NoError(t, err, "the page does not match %s:\n%s", pattern, text)
 		if *shots != "" {
-			image, err := chromedp.Run(page.ctx, chromedp.FullScreenshot(100))
+			image, err := chromedp.Run(page.ctx, chromedp.CaptureScreenshot())
 			require.NoError(t, err)
 			require.NoError(t, os.WriteFile(filepath.Join(*shots, name+".png"), image, 0o644))
 		}
@@ -39,11 +39,12 @@ func TestPrivilegedStatusPage(t *testing.T) {
 	lost.Kill()
 	requireShown("status-page-failover", "^Critical.*pplications cannot write")
 	require.NoError(t, configure(standbys, "postgresql.pre_promote", nil)(b))
-	requireShown("status-page-member-down", "^Critical.*Applications can write.*"+lost.Name+" is down.*"+lost.Name+"\\s+[^\\n]*Down")
+	requireShown("status-page-member-down", "^Critical.*Applications can write.*"+lost.Name+" is down.*"+lost.Name+`[\sA-Za-z]+Down\s+since`)
 	lost.Start()
 	require.NoError(t, b.awaitOK())
 	requireShown("status-page", "^OK.*2 of 2")
-	require.NoError(t, shell(leader, "! cat /dev/zero > $ARCHIVE/ballast")(b))
-	b.Exec("SELECT pg_create_restore_point('full'); SELECT pg_switch_wal()")
-	requireShown("status-page-repository", "^Warning.*Applications can write.*repository.*full")
+	require.NoError(t, shell(leader, "! cat /dev/zero > /mnt/ballast")(b))
+	b.admitTestUser()
+	require.NoError(t, writeIncompressibleWAL(b))
+	requireShown("status-page-repository", "^Warning.*Applications can write.*repository is full")
 }
