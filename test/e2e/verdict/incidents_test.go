@@ -23,7 +23,7 @@ var incidents = []condition{{
 	inject: steps(build(), deleteSharedMemory(standby), awaitSessions(standby)),
 }, {
 	name:   "witness-certificate-expired",
-	inject: returnWitnessWithExpiredCertificate,
+	inject: steps(returnWitnessWithExpiredCertificate, awaitFinding("dcs_voter_unreachable")),
 	names:  "certificate",
 }, {
 	name: "collation-stale",
