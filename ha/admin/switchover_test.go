@@ -141,6 +141,17 @@ func TestSwitchoverToStalledReplicaFails(t *testing.T) {
 	})
 }
 
+func TestPlanFindsStalledWALReceiver(t *testing.T) {
+	operateBothWays(t, func(t *testing.T, c *operated) {
+		c.servers["pg2"].UpdateState(func(s *fakepg.FakeState) { s.ReceiverStalled = true })
+		c.servers["pg1"].UpdateState(func(s *fakepg.FakeState) { s.LSN += 1000 })
+		c.WaitFor("the lag", func() bool { m, _ := c.status(t).Member("pg2"); return m.Replayed.Lag > 0 })
+		_, err := c.client.PlanSwitchover(t.Context(), admin.SwitchoverOptions{Candidate: "pg2"})
+		requireOnlyClass(t, err, admin.ErrRejected)
+		require.ErrorContains(t, err, "WAL receiver")
+	})
+}
+
 func TestScheduledSwitchoverIsCanceled(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
 		_, err := c.client.CancelSwitchover(t.Context(), nil)

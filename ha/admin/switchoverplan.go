@@ -52,7 +52,7 @@ const (
 )
 
 // PlanSwitchover returns the plan of [Client.Switchover]. It applies the leader's rules to the members' current statuses.
-// If the candidate has WAL to replay, it takes several seconds to see whether the replay advances.
+// If the candidate has WAL to receive or replay, it can take several seconds to see whether it advances.
 //
 // If the switchover would be refused, the plan that is returned with the error holds what has been evaluated. The error
 // wraps [ErrUnauthorized] if no candidate is eligible and a member withholds its status from the client.
@@ -229,8 +229,8 @@ func (c *Client) checkLeaderChangeFeasible(ctx context.Context, s ops.State, req
 	if request.kind != ops.Switchover || !request.ScheduledAt.IsZero() {
 		return nil
 	}
-	if c.isReplayStuck(ctx, s, newLeader) {
-		return newError(ErrRejected, "WAL replay on %s is paused, delayed or blocked by a query", newLeader)
+	if why := c.whyCandidateIsStalled(ctx, s, newLeader); why != "" {
+		return newError(ErrRejected, "%s", why)
 	}
 	if err := c.checkMembersCanFollow(ctx, s, request, newLeader); err != nil {
 		return newError(ErrRejected, "%w", err)
@@ -253,28 +253,37 @@ func whyLeaderCannotHandOver(leader string, statuses []api.PollResult) string {
 	return ""
 }
 
-// isReplayStuck reports whether the candidate has WAL to replay, and replays none of it for as long as the preparation of a
-// switchover would wait.
-func (c *Client) isReplayStuck(ctx context.Context, s ops.State, candidate string) bool {
-	m, _ := s.Member(candidate)
-	members := []cluster.Member{m}
-	first := c.rest.Poll(ctx, members)[0].Status
-	if s.Config.StandbyCluster || api.HasReplayCaughtUp(first.Replayed, first.Received) {
-		return false
+// whyCandidateIsStalled returns why a switchover would be refused if the candidate has WAL to receive or to replay, and does
+// not advance for as long as the preparation would wait. Otherwise it returns "".
+func (c *Client) whyCandidateIsStalled(ctx context.Context, s ops.State, candidate string) string {
+	if s.Config.StandbyCluster {
+		return ""
 	}
+	status := func(name string) api.Status {
+		m, _ := s.Member(name)
+		return c.rest.Poll(ctx, []cluster.Member{m})[0].Status
+	}
+	written := status(s.Leader.Name).Location
+	first := status(candidate)
 	// The status of a member can be as old as its last HA cycle.
 	deadline := time.Now().Add(max(api.CandidateReplayTimeout, s.Config.LoopWait+time.Second))
-	for time.Now().Before(deadline) {
+	for latest := first; ; latest = status(candidate) {
+		receives := !first.HasPosition || first.Received >= written || latest.Received > first.Received
+		replays := api.HasReplayCaughtUp(first.Replayed, first.Received) || latest.Replayed > first.Replayed
+		switch isOverdue := time.Now().After(deadline); {
+		case receives && replays:
+			return ""
+		case isOverdue && !replays:
+			return fmt.Sprintf("WAL replay on %s is paused, delayed or blocked by a query", candidate)
+		case isOverdue:
+			return fmt.Sprintf("%s lacks WAL and receives none; check its WAL receiver and the network", candidate)
+		}
 		select {
 		case <-ctx.Done():
-			return false
+			return ""
 		case <-time.After(outcomePollInterval):
 		}
-		if c.rest.Poll(ctx, members)[0].Status.Replayed > first.Replayed {
-			return false
-		}
 	}
-	return true
 }
 
 // checkMembersCanFollow returns the error of api.CheckMembersCanFollow if the leader would run that check for the

@@ -62,6 +62,8 @@ type Failover struct {
 	Unreplicated bool `json:"unreplicated,omitempty"`
 	// HeldStandbys names the standbys that the new leader would need, but whose replay is delayed or paused.
 	HeldStandbys []string `json:"held_standbys,omitempty"`
+	// Assumptions is as in [Forecast].
+	Assumptions []string `json:"assumptions,omitempty"`
 	// Obstacle explains why there would be no leader, or why Candidate would not accept writes.
 	Obstacle string `json:"obstacle,omitempty"`
 }
@@ -219,14 +221,16 @@ func (r CheckResult) describeFailover() string {
 		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", humanize.Bytes(uint64(f.LagBytes)))
 	}
 	predicted := Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
-		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys, Subscriptions: f.Subscriptions}
+		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys, Subscriptions: f.Subscriptions,
+		Assumptions: f.Assumptions}
 	if logical := predicted.DescribeLogicalLoss(); logical != "" {
 		loss += "; " + logical
 	}
 	if redundancy := predicted.DescribeRedundancy(); redundancy != "" {
 		loss += "; " + redundancy
 	}
-	return fmt.Sprintf("%s would take over%s; %s", predicted.DescribeLeader(), predicted.DescribeReplay(), loss)
+	return fmt.Sprintf("%s would take over%s%s; %s", predicted.DescribeLeader(), predicted.DescribeReplay(),
+		predicted.DescribeAssumptions(), loss)
 }
 
 // describeVerifications says how much data a deep check has read.

@@ -16,7 +16,8 @@ type Forecast struct {
 	// Writes reports whether commits succeed afterwards.
 	Writes bool
 	// Interrupted reports whether writes stop and then resume without an operator. That is so after a failover, while a
-	// failed synchronous standby is replaced, and while the leader's PostgreSQL is starting. In the last case, Writes is false.
+	// failed synchronous standby is replaced, and while the leader's PostgreSQL is starting or stopping. In the last case,
+	// Writes is false.
 	Interrupted bool
 	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
 	// bytes that Leader currently lacks.
@@ -39,6 +40,8 @@ type Forecast struct {
 	// HeldStandbys names the standbys that a new leader would need as synchronous standbys, but that could not follow it
 	// because their replay is delayed or paused.
 	HeldStandbys []string
+	// Assumptions holds what the forecast takes for granted although the members' reports leave it in doubt, one clause each.
+	Assumptions []string
 	// Why explains what prevents writes, and is empty if nothing does.
 	Why string
 	// BrokenLinks describes the failed connections that Why names, such as "between pg2 and pg3". It is empty if there are none.
@@ -62,6 +65,14 @@ func (f Forecast) DescribeReplay() string {
 		return fmt.Sprintf(" after replaying up to %d MB of WAL", f.ReplayBacklog>>20)
 	}
 	return fmt.Sprintf(" after replaying %d MB of WAL", f.ReplayBacklog>>20)
+}
+
+// DescribeAssumptions returns a parenthesis about Assumptions to append to a clause about the outcome, or "" if there are none.
+func (f Forecast) DescribeAssumptions() string {
+	if len(f.Assumptions) == 0 {
+		return ""
+	}
+	return " (assuming that " + strings.Join(f.Assumptions, ", and that ") + ")"
 }
 
 // DescribeUnreadySlots returns a clause about UnreadySlots, or "" if there are none.

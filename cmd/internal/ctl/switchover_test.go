@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -35,9 +36,14 @@ func TestDryRunOfMoves(t *testing.T) {
 		"/d": replica(50331648, `,"watchdog_failed":true`),
 		"/e": replica(50331648, ""),
 	}
+	var pollsOfC atomic.Int32
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.Method != http.MethodGet {
 			t.Errorf("a dry run asks for %s %s", q.Method, q.URL)
+		}
+		if q.URL.Path == "/c" && pollsOfC.Add(1) > 4 { // It catches up after the candidates have been ranked.
+			_, _ = io.WriteString(w, replica(50331648, `,"tags":{"failover_priority":5}`))
+			return
 		}
 		_, _ = io.WriteString(w, wantOutput[q.URL.Path])
 	}))
@@ -86,6 +92,7 @@ func TestSwitchoverWarnsOfUnreadySlots(t *testing.T) {
 	s["slots"] = `{"orders":{"type":"logical","database":"shop","plugin":"pgoutput"}}`
 	s["status"] = `{"optime":5000,"slots":{"orders":3000}}`
 	s["pg1 /patroni"] = strings.Replace(s["pg1 /patroni"], "{", `{"replication":[{"application_name":"pg2","state":"streaming"}],`, 1)
+	s["pg2 /patroni"] = strings.Replace(s["pg2 /patroni"], "4000", `5000,"replayed_location":5000`, 1)
 	s["pg1 /switchover"] = "Successfully switched over"
 	for _, args := range [][]string{{"--dry-run"}, {"--force"}, {"--force", "--candidate", "pg2"}} {
 		require.Contains(t, program(t, s)(append([]string{"switchover"}, args...)...), warning, args)

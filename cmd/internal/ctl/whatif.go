@@ -77,7 +77,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	a, condition := s.app, s.describeFailureScenario(f.Lost)
 	switch {
 	case !f.Writes && f.Interrupted:
-		a.printVerdict(yellow, "INTERRUPTION", condition+", "+f.Leader+" remains the leader, but is still starting")
+		a.printVerdict(yellow, "INTERRUPTION", condition+", writes wait for PostgreSQL on the leader, "+f.Leader)
 	case !f.Writes:
 		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
 		a.printLabeledLine("Leader", cmp.Or(f.Leader, "none"))
@@ -94,6 +94,7 @@ func (s *session) printForecast(f health.Forecast, dataLoss string) {
 	a.printLabeledLine("Data loss", dataLoss)
 	a.printLabeledLine("Redundancy", f.DescribeRedundancy())
 	a.printLabeledLine("Cause", f.Why)
+	a.printLabeledLine("Assumes", strings.Join(f.Assumptions, "; "))
 }
 
 // describeFailureScenario returns a clause such as "if the DCS and pg1 fail".
@@ -124,11 +125,12 @@ func forecastTable(forecasts []health.Forecast, format string) table {
 		}
 		return each
 	}
-	t := table{columns: []string{"Lost", "Leader", "Interrupted", "Writes", "Commits", "Why", "Other candidates", "Replay backlog"}}
+	t := table{columns: []string{"Lost", "Leader", "Interrupted", "Writes", "Commits", "Why", "Other candidates", "Replay backlog",
+		"Assumes"}}
 	for _, f := range forecasts {
 		t.rows = append(t.rows,
 			[]any{list(f.Lost, ", "), f.Leader, f.Interrupted, f.Writes, describeDataLoss(f), f.Why,
-				list(f.OtherCandidates, ", "), f.ReplayBacklog})
+				list(f.OtherCandidates, ", "), f.ReplayBacklog, list(f.Assumptions, "; ")})
 	}
 	return t
 }

@@ -21,7 +21,7 @@ func TestForecastWithOutageIsNotOK(t *testing.T) {
 }
 
 func TestForecastWhileLeaderIsStarting(t *testing.T) {
-	for resumes, verdict := range map[bool]string{true: "^INTERRUPTION: .*still starting", false: "^OUTAGE: "} {
+	for resumes, verdict := range map[bool]string{true: "^INTERRUPTION: .*writes wait for PostgreSQL", false: "^OUTAGE: "} {
 		var out strings.Builder
 		s := &session{app: &app{Env: Env{Out: &out}}}
 		s.status.Leader = "pg1"

@@ -98,10 +98,10 @@ func TestWhatIf(t *testing.T) {
 	require.Equal(t, []map[string]any{
 		{"Lost": []any{"pg1"}, "Leader": "pg2", "Interrupted": true, "Writes": true, "Why": "",
 			"Commits":          "commits that pg2 has not received (currently 1000 bytes of WAL)",
-			"Other candidates": []any{}, "Replay backlog": 0.0},
+			"Other candidates": []any{}, "Replay backlog": 0.0, "Assumes": []any{}},
 		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Interrupted": false, "Writes": false, "Commits": "",
 			"Why":              "no other member is reachable",
-			"Other candidates": []any{}, "Replay backlog": 0.0},
+			"Other candidates": []any{}, "Replay backlog": 0.0, "Assumes": []any{}},
 	}, rows)
 	require.Equal(t, `FAILOVER: if pg1 fails, pg2 is promoted.
   Data loss:      commits that pg2 has not received (currently 1000 bytes of WAL)

@@ -288,7 +288,8 @@ func (e *evaluation) checkAvailability() *Failover {
 	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
 		MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
 		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
-		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions}
+		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions,
+		Assumptions: predicted.Assumptions}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes
 	}
@@ -425,7 +426,8 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
 		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
-			fmt.Sprintf("wait for %s to take over%s; if it does not, run `pgregent explain`", f.DescribeLeader(), f.DescribeReplay()))
+			fmt.Sprintf("wait for %s to take over%s; if it does not, run `pgregent explain`", f.DescribeLeader(),
+				f.DescribeReplay()+f.DescribeAssumptions()))
 		return
 	}
 	// The forecast includes each member's reason.

@@ -1,12 +1,18 @@
 package check
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 func TestForecastWithBrokenLink(t *testing.T) {
@@ -84,4 +90,70 @@ func TestForecastWithRefusedReplication(t *testing.T) {
 		}
 		require.True(t, f.evaluate().Failover.Unreplicated, refusing)
 	}
+}
+
+func (m *Member) failProbe(kind feature.ProbeKind, target string) {
+	m.Probes.Member = m.Name
+	m.Probes.Results = append(m.Probes.Results, feature.ProbeResult{Kind: kind, Target: target, Outcome: feature.ProbeFailed})
+}
+
+// Each standby needs the other's position for a quorum, and only pg3 can request it.
+func TestForecastWithLinkThatFailsInOneDirection(t *testing.T) {
+	f := healthy()
+	f.configure(`,"synchronous_mode":"quorum"`)
+	f.keys["sync"] = `{"leader":"pg1","sync_standby":"pg2,pg3","quorum":1}`
+	f.pg2.failProbe(api.ProbeAPI, "pg3")
+	f.pg3.Status.Tags = cluster.Tags{"nofailover": true}
+	failover := f.evaluate().Failover
+	require.False(t, failover.Possible)
+	require.Contains(t, failover.Obstacle, "connections fail from pg2 to pg3")
+}
+
+func TestForecastWithBrokenLinkToWitness(t *testing.T) {
+	f := healthy()
+	f.shrink(2)
+	f.keys["dcs_voters"] = `{"voters":["pg1","pg2","w"]}`
+	f.pg2.failProbe(api.ProbeDCSPeer, "w")
+	failover := f.evaluate().Failover
+	require.False(t, failover.Possible)
+	require.Contains(t, failover.Obstacle, "connections fail from pg2 to w, and presumably back")
+}
+
+func TestForecastStatesDoubtsAboutPromotion(t *testing.T) {
+	require.Empty(t, healthy().evaluate().Failover.Assumptions)
+	for want, inject := range map[string]func(*Member){
+		"nearly full disk": func(m *Member) { report(m, problemcode.DiskFull) },
+		"postmaster.pid":   func(m *Member) { m.failProbe(feature.ProbeLockFile, "") },
+	} {
+		f := healthy()
+		f.shrink(2)
+		inject(f.pg2)
+		require.Regexp(t, `pg2 would take over \(assuming that .*`+want, f.evaluate().Text())
+	}
+}
+
+// An idle replica has not tried to write, so only the leader's failure is a fact.
+func TestForecastPresumesDCSWriteErrorOfIdleReplica(t *testing.T) {
+	f := healthy()
+	f.pg1.Status.Pgregent.DCSWriteError = "no space"
+	require.Contains(t, f.evaluate().Failover.Obstacle, "from pg1 (no space), and presumably none from pg2")
+}
+
+func TestForecastWhileLeaderIsStopping(t *testing.T) {
+	predict := func(readError string) health.Forecast {
+		f := healthy()
+		f.configure(`,"failsafe_mode":true`)
+		f.keys["lease"] = strings.Replace(f.keys["lease"], "{", `{"members":["pg1","pg2","pg3"],`, 1)
+		f.pg1.Status = rest.Status{State: cluster.StateStopping, Role: cluster.RolePrimary,
+			Pgregent: &rest.PgregentStatus{Version: "1", Reason: "fencing", DCSReadError: readError}}
+		f.evaluate()
+		predicted, err := forecast.WhatIf(f.Snapshot, (&evaluation{Facts: f.Facts}).statuses(), "pg3")
+		require.NoError(t, err)
+		return predicted
+	}
+	require.Equal(t, "pg2", predict("timeout").Leader, "grants do not revive a fenced leader")
+
+	predicted := predict("") // Its request to the DCS has not timed out yet.
+	require.True(t, predicted.Interrupted, predicted.Why)
+	require.Contains(t, predicted.Why, "another member has taken over")
 }

@@ -34,7 +34,7 @@ func describeDCSFailure(member api.PollResult, all []api.PollResult, leader stri
 		}
 		wroteSince := own != nil && own.DCSWriteAge > 0 && own.DCSWriteAge < witness.DCSFailingFor
 		if !wroteSince {
-			return describeRefusedDCSWrites(other)
+			return describeRefusedDCSWrites(other) + ", and presumably none from " + member.Member + ", which has not written since"
 		}
 	}
 	return ""

@@ -75,12 +75,12 @@ func (s *clusterView) describeFailover() string {
 	case f.Leader == "":
 		return "no member can be promoted: " + f.Why
 	}
-	return f.DescribeLeader() + " would be promoted" + f.DescribeReplay()
+	return f.DescribeLeader() + " would be promoted" + f.DescribeReplay() + f.DescribeAssumptions()
 }
 
 // describePendingPromotion names the member that a forecast expects to replace a leader that has already failed.
 func describePendingPromotion(f health.Forecast) string {
-	return f.DescribeLeader() + " will be promoted" + f.DescribeReplay()
+	return f.DescribeLeader() + " will be promoted" + f.DescribeReplay() + f.DescribeAssumptions()
 }
 
 // describeDCSOutage describes what happens to the leader during a DCS outage.
@@ -140,8 +140,8 @@ func describeFailsafe(c cluster.Cluster, statuses []api.PollResult) string {
 		grantors += fmt.Sprintf(", including %s, which may run Patroni", strings.Join(f.Required, " and "))
 	}
 	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s. Automatic failover needs %s, unless it "+
-		"is an early failover or the leader releases its lease (see /usr/share/doc/pgregent/docs/internals/arguments.md)", formatCount(f.Grants, "failsafe grant"),
-		grantors, formatCount(f.Votes, "failsafe vote"))
+		"is an early failover or the leader releases its lease (see /usr/share/doc/pgregent/docs/internals/arguments.md)",
+		formatCount(f.Grants, "failsafe grant"), grantors, formatCount(f.Votes, "failsafe vote"))
 }
 
 // formatCount formats a count with its noun.
@@ -186,7 +186,7 @@ func describeForecast(f health.Forecast, leader string) string {
 	case f.Leader != leader && !f.Writes:
 		return fmt.Sprintf("%s is promoted, but %s", f.DescribeLeader(), f.Why)
 	case f.Leader != leader:
-		return fmt.Sprintf("%s is promoted%s, and %s", f.DescribeLeader(), f.DescribeReplay(), lost)
+		return fmt.Sprintf("%s is promoted%s, and %s", f.DescribeLeader(), f.DescribeReplay()+f.DescribeAssumptions(), lost)
 	case !f.Writes:
 		return fmt.Sprintf("%s remains the leader, but %s", leader, f.Why)
 	case f.Interrupted:

@@ -11,35 +11,58 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// link is a pair of machines, in ascending order.
-type link [2]string
+// link is a pair of machines, the first of which cannot connect to the second.
+type link struct {
+	from, to string
+	back     linkState // what is known about the opposite direction
+}
 
-// recordBrokenLinks finds the pairs of remaining members that cannot reach each other. Both must say so. The report of
-// one alone may date from before a restart of the other, and does not show that replication or the DCS is affected.
-func (w *simulation) recordBrokenLinks() {
-	misses := func(from, to *simMember) bool {
-		return from.Status.Pgregent != nil && slices.Contains(from.Status.Pgregent.Unreachable, to.Member)
+type linkState int
+
+const (
+	linkWorks linkState = iota
+	linkFails
+	linkPresumablyFails // a witness runs no probes
+)
+
+// recordBrokenLinks finds the connections between the remaining machines that fail. The last poll of one member alone may
+// date from before a restart of the other, so it counts only if the other one or a probe confirms it.
+func (w *simulation) recordBrokenLinks(voters cluster.DCSVoters) {
+	misses := func(from *simMember, to string) bool {
+		return from.Status.Pgregent != nil && slices.Contains(from.Status.Pgregent.Unreachable, to)
 	}
-	for i, a := range w.survivors {
-		for _, b := range w.survivors[i+1:] {
-			if misses(a, b) && misses(b, a) {
-				w.brokenLinks = append(w.brokenLinks, newLink(a.Member, b.Member))
+	for _, a := range w.survivors {
+		for _, b := range w.survivors {
+			switch {
+			case !misses(a, b.Member):
+			case misses(b, a.Member):
+				if a.Member < b.Member {
+					w.brokenLinks = append(w.brokenLinks, link{a.Member, b.Member, linkFails})
+				}
+			case a.Probes.HasFailed(api.ProbeAPI, b.Member):
+				w.brokenLinks = append(w.brokenLinks, link{a.Member, b.Member, linkWorks})
+			}
+		}
+		for _, name := range voters.Names {
+			_, isMember := w.beforeFailure.Member(name)
+			remains := !slices.Contains(voters.Unreachable, name) && !slices.Contains(w.failedMembers, name)
+			if !isMember && remains && misses(a, name) && a.Probes.HasFailed(api.ProbeDCSPeer, name) {
+				w.brokenLinks = append(w.brokenLinks, link{a.Member, name, linkPresumablyFails})
 			}
 		}
 	}
 }
 
-func newLink(a, b string) link { return link{min(a, b), max(a, b)} }
-
-// canReachEachOther reports whether two machines can reach each other, provided that both remain.
-func (w *simulation) canReachEachOther(a, b string) bool {
-	return !slices.Contains(w.brokenLinks, newLink(a, b))
+// canReach reports whether requests from one machine reach the other, provided that both remain.
+func (w *simulation) canReach(from, to string) bool {
+	return !slices.ContainsFunc(w.brokenLinks, func(l link) bool {
+		return l.from == from && l.to == to || l.from == to && l.to == from && l.back != linkWorks
+	})
 }
 
-// reachableFrom returns the remaining members that the named one can reach, including itself.
-func (w *simulation) reachableFrom(name string) []*simMember {
-	return slices.DeleteFunc(slices.Clone(w.survivors), func(s *simMember) bool { return !w.canReachEachOther(name, s.Member) })
-}
+// areConnected reports whether either of two machines can reach the other. That suffices for the embedded DCS, and a
+// probe of its own tests replication.
+func (w *simulation) areConnected(a, b string) bool { return w.canReach(a, b) || w.canReach(b, a) }
 
 // recordDCSPartition accounts for broken links in an embedded DCS that has enough voters left. A raft leader must itself
 // reach a majority, and a member can use the DCS through any voter of that majority.
@@ -47,7 +70,7 @@ func (w *simulation) recordDCSPartition(voters cluster.DCSVoters) {
 	remaining := slices.DeleteFunc(slices.Clone(voters.Names), func(name string) bool { return slices.Contains(w.lostVoters, name) })
 	var largest []string
 	for _, leader := range remaining {
-		group := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return !w.canReachEachOther(leader, name) })
+		group := slices.DeleteFunc(slices.Clone(remaining), func(name string) bool { return !w.areConnected(leader, name) })
 		if len(group) > len(largest) {
 			largest = group
 		}
@@ -60,7 +83,7 @@ func (w *simulation) recordDCSPartition(voters cluster.DCSVoters) {
 		return
 	}
 	for _, s := range w.survivors {
-		if !slices.ContainsFunc(largest, func(voter string) bool { return w.canReachEachOther(s.Member, voter) }) {
+		if !slices.ContainsFunc(largest, func(voter string) bool { return w.areConnected(s.Member, voter) }) {
 			s.dcsFailureReason = s.Member + " is cut off from the majority of the embedded DCS"
 		}
 	}
@@ -87,7 +110,14 @@ func (w *simulation) addBrokenLinkCause(f *health.Forecast, snap dcs.Snapshot) {
 func (w *simulation) describeBrokenLinks() string {
 	var all []string
 	for _, l := range w.brokenLinks {
-		all = append(all, "between "+l[0]+" and "+l[1])
+		switch l.back {
+		case linkFails:
+			all = append(all, "between "+l.from+" and "+l.to)
+		case linkPresumablyFails:
+			all = append(all, "from "+l.from+" to "+l.to+", and presumably back")
+		case linkWorks:
+			all = append(all, "from "+l.from+" to "+l.to)
+		}
 	}
 	return strings.Join(all, ", and ")
 }

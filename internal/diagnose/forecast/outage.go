@@ -8,7 +8,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -26,7 +25,13 @@ const (
 func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 	s.lease.SetHolderRevoked(false)
 	holderRemains := w.survivor(v.Lease.Holder) != nil
-	if holderRemains || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni || w.isIsolated(*v) {
+	_, isMonitored := w.beforeFailure.Member(w.beforeFailure.Leader.Name) // The standbys need both keys to monitor the leader.
+	if holderRemains || !isMonitored || w.dcsDown || !w.commitsWaitForStandbys() || s.peer.Patroni {
+		return
+	}
+	awaitedKeys, endsIsolation := w.keysThatIsolate(*v)
+	// It is unknown when those keys expire, so the forecast relies on that only if the member cannot take over otherwise.
+	if !endsIsolation || len(awaitedKeys) > 0 && !v.Lease.NeedVotes {
 		return
 	}
 	v.Lease.HolderUnreachableFor = w.policyConfig.Dynamic.LeaderSilenceTolerance + v.Now
@@ -35,6 +40,7 @@ func (w *simulation) revokeLeaseEarly(s *simMember, v *policy.View) {
 		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
 	if policy.LeaseRevokedBySyncStandbys(*v, w.policyConfig) {
+		s.awaitedKeys = awaitedKeys
 		s.lease.SetHolderRevoked(true)
 		t := s.lease.CheckAcquire(v.Now, false)
 		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
@@ -53,18 +59,21 @@ func (w *simulation) disconnectFromExpiredHolder(v *policy.View) {
 	}
 }
 
-// isIsolated evaluates policy.IsIsolated with the member keys that outlive the failed leader's key, because an early
-// failover cannot begin after that key has expired. The key of a member that failed before the leader expires first,
-// within a ttl.
-func (w *simulation) isIsolated(v policy.View) bool {
-	responds := func(name string) bool {
-		return slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Member == name && a.Err == nil })
-	}
+// keysThatIsolate returns the members that are already unreachable, if their keys make the viewer consider itself isolated
+// (see policy.IsIsolated). endsIsolation reports whether it would not without those keys.
+func (w *simulation) keysThatIsolate(v policy.View) (names []string, endsIsolation bool) {
 	v.Cluster = w.beforeFailure
-	if v.Now >= w.policyConfig.Dynamic.TTL && responds(w.beforeFailure.Leader.Name) {
-		v.Cluster.Members = slices.DeleteFunc(slices.Clone(v.Cluster.Members), func(m cluster.Member) bool { return !responds(m.Name) })
+	if !policy.IsIsolated(v, w.policyConfig) {
+		return nil, true
 	}
-	return policy.IsIsolated(v, w.policyConfig)
+	for _, m := range v.Cluster.Members {
+		if m.Name != v.Lease.Holder && !w.hasResponded(m.Name) {
+			names = append(names, m.Name)
+		}
+	}
+	isUnreachable := func(m cluster.Member) bool { return slices.Contains(names, m.Name) }
+	v.Cluster.Members = slices.DeleteFunc(slices.Clone(v.Cluster.Members), isUnreachable)
+	return names, !policy.IsIsolated(v, w.policyConfig)
 }
 
 // leaderSurvivingDCSOutage returns the member that is still the leader during a DCS outage after its lease would have
@@ -98,8 +107,8 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	if err != nil || !w.policyConfig.Dynamic.FailsafeMode {
 		return false
 	}
-	for _, o := range w.reachableFrom(s.Member) {
-		if o.wouldGrantToLeaseHolder() {
+	for _, o := range w.survivors {
+		if w.canReach(s.Member, o.Member) && o.wouldGrantToLeaseHolder() {
 			round.AddGrant(o.Member)
 		}
 	}
@@ -112,9 +121,8 @@ func (w *simulation) describeMissingGrants() string {
 	r, _ := lease.ParseRecord(item.Value)
 	l := r.FailsafeList()
 	isPresent := func(name string) bool {
-		return slices.ContainsFunc(w.reachableFrom(w.beforeFailure.Leader.Name), func(s *simMember) bool {
-			return s.Member == name && (s.peer.Patroni || s.wouldGrantToLeaseHolder())
-		})
+		s := w.survivor(name)
+		return s != nil && w.canReach(w.beforeFailure.Leader.Name, name) && (s.peer.Patroni || s.wouldGrantToLeaseHolder())
 	}
 	missing := slices.DeleteFunc(slices.Clone(l.Members), isPresent)
 	var required []string

@@ -68,7 +68,7 @@ func (w *simulation) electionRemedies() (all []string) {
 	}
 	missing := strings.Join(w.unreachableAmong(needed), " and ")
 	// A lease that was renewed during a pause does not expire, so resuming the cluster does not suffice without its holder.
-	awaitsHolder := last.Paused && last.State == lease.StateHeld && len(w.unreachableAmong([]string{last.Holder})) > 0
+	awaitsHolder := last.Paused && last.State == lease.StateHeld && !w.hasResponded(last.Holder)
 	switch isPaused := w.policyConfig.Dynamic.Pause; {
 	case isPaused && awaitsHolder:
 		all = append(all, restoreMemberRemedy(missing)+" and resume the cluster")
@@ -132,10 +132,12 @@ func (s *simMember) canBeForced() bool {
 
 // unreachableAmong returns those of the named members that have not responded, sorted.
 func (w *simulation) unreachableAmong(names []string) []string {
-	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		responds := func(a api.PollResult) bool { return a.Err == nil && strings.EqualFold(a.Member, name) }
-		return name == "" || name == "*" || slices.ContainsFunc(w.statuses, responds)
-	})
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == "" || name == "*" || w.hasResponded(name) })
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// hasResponded reports whether the named member responded before the failure.
+func (w *simulation) hasResponded(name string) bool {
+	return slices.ContainsFunc(w.statuses, func(a api.PollResult) bool { return a.Err == nil && strings.EqualFold(a.Member, name) })
 }

@@ -41,7 +41,7 @@ type simulation struct {
 	lostMajorityReason string // empty while there is a majority
 	votesSplit         bool   // enough voters remain, but broken links separate them
 
-	brokenLinks []link // pairs of survivors that cannot reach each other
+	brokenLinks []link // see recordBrokenLinks
 }
 
 // simMember is a remaining member, with its own view of the lease.
@@ -52,6 +52,7 @@ type simMember struct {
 	session      string
 	lastDecision policy.Decision // its latest decision
 	lacksVotes   bool            // the lease had expired by that decision, but the member had too few failsafe votes
+	awaitedKeys  []string        // the unreachable members whose keys must expire before it can begin an early failover
 
 	dcsFailureReason string // why the member can neither renew nor acquire the lease; empty if it can
 }
@@ -75,8 +76,9 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 	slices.SortFunc(w.survivors, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(policy.CompareTrueLast(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
-	w.recordBrokenLinks()
-	w.recordLostDCSVoters(EmbeddedDCSVoters(snap))
+	voters := EmbeddedDCSVoters(snap)
+	w.recordBrokenLinks(voters)
+	w.recordLostDCSVoters(voters)
 	w.recordDCSFailures()
 	return w
 }
@@ -223,7 +225,7 @@ func (w *simulation) memberView(s *simMember, at time.Duration) policy.View {
 	}
 	for _, m := range c.KnownMembers(w.policyConfig.Dynamic.FailsafeMode) {
 		p := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == ""}
-		if o := w.survivor(m.Name); o != nil && w.canReachEachOther(s.Member, m.Name) {
+		if o := w.survivor(m.Name); o != nil && w.canReach(s.Member, m.Name) {
 			p = o.peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
 		}
@@ -253,7 +255,7 @@ func (w *simulation) failsafeView(s *simMember, at time.Duration) policy.Failsaf
 	for _, m := range b.Members {
 		if slices.Contains(w.voteOnlyMembers, m) || slices.ContainsFunc(w.survivors, func(o *simMember) bool {
 			votes := !o.peer.Patroni && o.failsafeStatus().CanVote() && o.grantRemaining(at) == 0
-			isReached := o.Member == m && w.canReachEachOther(s.Member, m)
+			isReached := o.Member == m && w.canReach(s.Member, m)
 			return isReached && votes
 		}) {
 			s.lease.AddVotes(b.Version, m)
@@ -303,6 +305,11 @@ func (s *simMember) isStarting() bool {
 	return !s.isRunning() && s.Status.State == cluster.StateStarting
 }
 
+// isStopping reports whether the member's PostgreSQL is shutting down.
+func (s *simMember) isStopping() bool {
+	return !s.isRunning() && s.Status.State == cluster.StateStopping
+}
+
 // whyNoLeader explains why the cluster has no leader, using the remaining members' decisions.
 func (w *simulation) whyNoLeader(next *simMember) string {
 	if next != nil {
@@ -326,7 +333,11 @@ func (w *simulation) whyNoLeader(next *simMember) string {
 	}
 	var all []string
 	for _, s := range w.survivors {
-		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, s.lastDecision.IneligibilityDetail()))
+		why := s.lastDecision.IneligibilityDetail()
+		if s.isStarting() {
+			why = "its PostgreSQL is starting, and may become eligible when it has started"
+		}
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailureReason, why))
 	}
 	return strings.Join(all, "; ")
 }

@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -22,7 +23,7 @@ func MemberAndVoterNames(snap dcs.Snapshot) []string {
 // DescribeFaultTolerance returns a sentence that says whose loss the cluster survives without an operator. It runs
 // WhatIf for each machine. The result is empty if the cluster has no leader, or if the DCS is external, because it is
 // then unknown which machines the DCS depends on. It is also empty during the cutover of a major upgrade, which WhatIf
-// does not model, and while the leader's PostgreSQL is starting.
+// does not model, and while the leader's PostgreSQL is starting or stopping.
 func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string {
 	voters, c := EmbeddedDCSVoters(snap), cluster.FromSnapshot(snap)
 	if !voters.Embedded() || c.Leader.Name == "" || c.InUpgradeCutover() {
@@ -33,11 +34,13 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 	var why string
 	losesCommits := false
 	subscribes := false
+	assuming := ""
 	for _, name := range machines {
 		f, _, next := simulateFailure(snap, statuses, []string{name})
-		if next != nil && next.isStarting() {
+		if next != nil && !next.isRunning() {
 			return ""
 		}
+		assuming = cmp.Or(assuming, f.DescribeAssumptions())
 		losesCommits = losesCommits || f.Loses
 		subscribes = subscribes || len(f.Subscriptions) > 0
 		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
@@ -47,6 +50,7 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 			}
 		}
 	}
+	survives := "The cluster survives the loss of any one machine" + assuming
 	switch {
 	case len(machines) == 1:
 		return "The cluster does not survive the loss of its only machine; add two more with `pgregent join`"
@@ -56,9 +60,9 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 	case len(fatal) > 0:
 		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
 	case losesCommits:
-		return "The cluster survives the loss of any one machine, but a failover can lose the latest commits"
+		return survives + ", but a failover can lose the latest commits"
 	case subscribes:
-		return "The cluster survives the loss of any one machine, but a failover can lose the latest rows of a subscription"
+		return survives + ", but a failover can lose the latest rows of a subscription"
 	}
-	return "The cluster survives the loss of any one machine without losing an acknowledged commit"
+	return survives + " without losing an acknowledged commit"
 }

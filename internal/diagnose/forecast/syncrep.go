@@ -172,8 +172,9 @@ func (w *simulation) standbysExcludedByReplay(wanted syncrep.Target) (names []st
 
 // possibleSyncStandbys returns the running members that may be synchronous standbys of the leader.
 func (w *simulation) possibleSyncStandbys(leader string) (standbys []*simMember) {
-	for _, s := range w.reachableFrom(leader) {
-		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
+	for _, s := range w.survivors {
+		isStandby := s.Member != leader && s.peer.Running
+		if isStandby && !s.peer.Tags.NoSync() && w.areConnected(leader, s.Member) {
 			standbys = append(standbys, s)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -45,8 +46,12 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	now := w.beforeFailure
 	next = w.run()
 	w.winner = next
-	if next != nil && next.Member == now.Leader.Name && next.isStarting() {
+	f.Assumptions = w.assumptions()
+	if next != nil && next.Member == now.Leader.Name && (next.isStarting() || next.isStopping()) {
 		f.Leader, f.Why = next.Member, "its PostgreSQL is starting, and writes resume when it has started"
+		if next.isStopping() {
+			f.Why = "its PostgreSQL is stopping, and writes resume when it has restarted or another member has taken over"
+		}
 		f.Interrupted = true
 		if wait := w.predictCommitStall(next.Member); wait.blockedReason != "" {
 			f.Why = wait.blockedReason
@@ -91,6 +96,29 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	f.Writes = wait.blockedReason == ""
 	f.Interrupted = f.Writes && (leaderChanges || wait.temporary)
 	return f, w, next
+}
+
+// assumptions returns health.Forecast.Assumptions for a simulation that has run.
+func (w *simulation) assumptions() (all []string) {
+	for _, a := range w.statuses { // In failsafe mode, a leader outlives its keys.
+		if _, hasKey := w.beforeFailure.Member(a.Member); !hasKey && acceptsWrites(a) && !slices.Contains(w.failedMembers, a.Member) {
+			all = append(all, a.Member+", which accepts writes but has no key in the DCS, stops")
+		}
+	}
+	next, leader := w.winner, w.beforeFailure.Leader.Name
+	if next == nil || next.Member == leader {
+		return all
+	}
+	for _, name := range next.awaitedKeys {
+		all = append(all, "the member key of "+name+" expires before that of "+cmp.Or(leader, "the last leader"))
+	}
+	if api.FindProblem(problemcode.DiskFull, next.PollResult).Code != "" && w.promotionObstacle(next).Code == "" {
+		all = append(all, "the nearly full disk of "+next.Member+" has room for the promotion")
+	}
+	if next.Probes.HasFailed(feature.ProbeLockFile, "") {
+		all = append(all, "PostgreSQL on "+next.Member+", which lacks its postmaster.pid, is restarted")
+	}
+	return all
 }
 
 // UnreadyLogicalSlots returns the sorted names of the logical slots of which a standby has no ready copy. It returns

@@ -63,6 +63,7 @@ type FakeState struct {
 
 	ReplayPaused     bool          // only reported; replay continues
 	ReplayLag        wal.LSN       // subtracted from the reported replay position
+	ReceiverStalled  bool          // the WAL receiver stays connected, but receives nothing
 	ApplyDelay       time.Duration // only reported
 	CancelledWaits   uint64
 	SyncStandbyNames string
@@ -293,7 +294,9 @@ func (f *Fake) catchUpWithUpstream() (streaming bool) {
 			return false // it has diverged from its upstream
 		}
 	}
-	f.state.Timeline, f.state.LSN, f.state.History = up.Position.Timeline, up.Position.LSN, up.History
+	if !f.state.ReceiverStalled {
+		f.state.Timeline, f.state.LSN, f.state.History = up.Position.Timeline, up.Position.LSN, up.History
+	}
 	return true
 }
 

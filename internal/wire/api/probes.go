@@ -50,6 +50,13 @@ func (p Probes) PromotionObstacle() problem.Problem {
 	return problem.Problem{}
 }
 
+// HasFailed reports whether the probe of the given kind and target has failed.
+func (p Probes) HasFailed(kind feature.ProbeKind, target string) bool {
+	return slices.ContainsFunc(p.Results, func(r feature.ProbeResult) bool {
+		return r.Kind == kind && r.Target == target && r.Outcome == feature.ProbeFailed
+	})
+}
+
 // FailedReplication returns the result of the replication connection to a member, if it has failed.
 func (p Probes) FailedReplication(to string) (_ feature.ProbeResult, failed bool) {
 	for _, r := range p.Results {

@@ -200,7 +200,10 @@ func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 		return p
 	}
 	s := a.Status
-	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
+	// A member whose PostgreSQL is starting has the same reason, but knows its role. It reports the same facts as under any
+	// other reason, and as it does one HA cycle after the loss of the leader, so an election may rely on them.
+	hasRole := s.Role != "" && s.Role != cluster.RoleUninitialized
+	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting && !hasRole {
 		// An empty status would wrongly suggest that the member has no data.
 		p.Detail = "it has just started and has not inspected its data directory yet"
 		return p

@@ -283,11 +283,49 @@ func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
 	play := s.begin(t)
 	f := forecastOf(t, play.World(), []string{"a"})
 	require.Equal(t, "b", f.Leader, f.Why)
+	assumptions := []string{"the member key of c expires before that of a"}
+	require.Equal(t, assumptions, f.Assumptions)
 	limit := maxOutage(play.World(), f)
 	s.lose(t, play)
+	f = forecastOf(t, play.World(), nil)
+	require.Equal(t, "b", f.Leader, f.Why)
+	require.Equal(t, assumptions, f.Assumptions)
 	leader, first, _ := play.World().writes(20 * time.Second)
 	require.Equal(t, "b", leader)
 	require.LessOrEqual(t, first, limit)
+}
+
+// If the keys expire in the other order, the standby needs votes. Later forecasts must not promise a failover.
+func TestWhatIfAfterLossOfLeaderAndThenStandby(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=on failsafe=on early=on; run 10s; cut b c; kill a; run 3s; kill c; run 20s"}
+	w := s.begin(t).World()
+	f := forecastOf(t, w, nil)
+	leader, _, _ := w.writes(20 * time.Second)
+	require.Equal(t, leader, f.Leader, f.Why)
+}
+
+// A leader that runs on grants has no key. The forecast treats it as failed, and says so.
+func TestWhatIfWhileLeaderHasNoKey(t *testing.T) {
+	w := situation{setup: "cluster a b c failsafe=on; run 10s; cut a dcs; run 15s"}.begin(t).World()
+	f, err := forecast.WhatIf(w.store.snapshot(), w.statuses())
+	require.NoError(t, err)
+	require.Contains(t, f.DescribeAssumptions(), "a, which accepts writes")
+}
+
+// A standby whose PostgreSQL is starting responds, but that must not let a member without its commits take over.
+func TestStartingStandbyIsReachable(t *testing.T) {
+	s := situation{setup: "cluster a b c synchronous_mode=quorum early=on; run 10s; slow-wal c 1000s; write a 1400000000; run 4s; " +
+		"freeze a 1s; kill-postgres b; run 200ms; kill-agent b; restart b; kill a"}
+	w := s.begin(t).World()
+	status := func() api.PollResult { return api.PollResult{Member: "b", Status: w.Node("b").peerStatus()} }
+	require.True(t, w.RunUntil(time.Second, func() bool {
+		return w.Node("b").AgentRunning() && status().Status.Role == cluster.RoleReplica
+	}))
+	require.EqualValues(t, policy.ReasonStarting, status().Status.Pgregent.Reason)
+	require.True(t, status().PolicyPeer(cluster.Member{}).Reachable)
+	leader, _, _ := w.writes(20 * time.Second)
+	require.Equal(t, "b", leader, w.Status())
+	require.Empty(t, w.Violations())
 }
 
 // After a power failure, PostgreSQL runs only on the members that were rolled back. The advice must still name the
