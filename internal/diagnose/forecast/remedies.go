@@ -107,7 +107,7 @@ func (w *simulation) takeoverRemedy(missing string) string {
 		return remedyRepairDCS
 	case !best.canBeForced():
 		return repairMemberRemedy(best.Member)
-	case best.lacksVotes && missing == "": // The members that respond vote once their grants have expired.
+	case slices.ContainsFunc(w.statuses, acceptsWrites): // There would be two primaries.
 		return ""
 	}
 	var steps []string
