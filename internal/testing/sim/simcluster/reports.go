@@ -102,8 +102,9 @@ func (w *World) CheckIncidentReports(change func([]incident.Leadership, []incide
 	for _, l := range leaders {
 		w.writeHistory.checkLeadership(l, errorf)
 	}
-	for _, o := range all {
-		w.writeHistory.checkOutage(o, w.now, errorf)
+	for i, o := range all {
+		previous := leaders[i+len(leaders)-len(all)] // The newest leadership may have no outage after it.
+		w.writeHistory.checkOutage(o, !previous.PresumedEnd, w.now, errorf)
 	}
 	return wrong, len(all)
 }
@@ -230,7 +231,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage
 }
 
 // checkOutage verifies the bounds and the details of a reported outage.
-func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf func(string, ...any)) {
+func (p *writeHistory) checkOutage(o incident.Outage, stopWasObserved bool, now time.Duration, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
 		until = simTimeOf(o.Ended)
@@ -272,10 +273,12 @@ func (p *writeHistory) checkOutage(o incident.Outage, now time.Duration, errorf 
 	// A primary that shuts down after its standbys have replaced it has handed nothing over.
 	handedOver := before.endedByHandover && before.until <= after.from
 	graceful := handedOver || before.lastWALTip != nil && before.endedCleanly
+	// An agent that is stalled during its handover does not release the lease, so a failover follows.
+	isFullyRecorded := stopWasObserved && o.Caveat == ""
 	isRestart := o.Kind == incident.KindRestart || o.Kind == incident.KindFence
 	if o.Kind != incident.KindUnknown && isRestart != (before.n == after.n) ||
 		o.Kind == incident.KindSwitchover && !graceful ||
-		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && o.Caveat == "" {
+		o.Kind == incident.KindFailover && handedOver && before.endedCleanly && isFullyRecorded {
 		errorf("%s wrong kind (planned: %v, clean shutdown: %v)", of, before.endedByHandover, before.endedCleanly)
 	}
 	p.checkLoss(o, before, after, of, errorf)
