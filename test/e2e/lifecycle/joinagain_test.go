@@ -31,6 +31,7 @@ func TestJoinAgain(t *testing.T) {
 	require.Empty(t, preservedFiles(witness), "a current member is only started")
 
 	witness.Stop()
+	g.awaitOutput(pg1, `\| pg3 [ |]+ down since \d{4}-`, "list")
 	witness.ExpireCertificate(pg1)
 	g.requireRefused(witness, "pgregent member remove", joinWitness...)
 	witness.Start()
