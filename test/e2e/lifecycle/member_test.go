@@ -43,7 +43,7 @@ func TestRemoveAndReplace(t *testing.T) {
 	g.awaitWhole(3)
 	pg3.Kill()
 	require.NoError(t, os.RemoveAll(pg3.Dir))
-	g.awaitOutput(pg1, `(?s)dcs_voter_unreachable \(pg3\).*does not survive the loss of pg1 or pg2`, "list")
+	g.awaitOutput(pg1, `(?s)does not survive the loss of pg1 or pg2.*dcs_voter_unreachable \(pg3\)`, "list")
 	g.awaitOutput(pg1, `\| pg3 .*\| (unreachable|down since )`, "list")
 	g.requireRefused(pg1, "would lose its quorum", "member", "remove", "pg2", "--force")
 
