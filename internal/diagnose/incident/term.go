@@ -29,9 +29,14 @@ func wasObserved(e *events.Event) bool {
 	return e != nil && e.Reason != eventlog.ReasonLost && (e.Since.IsZero() || e.At.Sub(e.Since) <= maxObservedUncertainty)
 }
 
+// maxStopUncertainty is how long before its stop a server must have been seen for that time to count as the end of its term. A
+// stop is dated by its request, and the server can exit up to two seconds later.
+const maxStopUncertainty = 500 * time.Millisecond
+
 func (t term) toLeadership() Leadership {
+	endWasObserved := wasObserved(t.endEvent) && t.endEvent.At.Sub(t.until) <= maxStopUncertainty
 	return Leadership{Member: t.member, Epoch: t.lastEpoch, Timeline: t.timeline, From: t.from, Until: t.until,
-		ApproximateStart: !wasObserved(t.startEvent), PresumedEnd: !t.until.IsZero() && !wasObserved(t.endEvent)}
+		ApproximateStart: !wasObserved(t.startEvent), PresumedEnd: !t.until.IsZero() && !endWasObserved}
 }
 
 func later(a, b time.Time) time.Time {
