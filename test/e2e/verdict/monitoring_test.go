@@ -60,7 +60,7 @@ func startBrowser(t *testing.T) browser {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
-	_, err := chromedp.Run(ctx, chromedp.EmulateViewport(1200, 1100))
+	_, err := chromedp.Run(ctx, chromedp.EmulateViewport(1200, 1012))
 	require.NoError(t, err)
 	return browser{ctx}
 }

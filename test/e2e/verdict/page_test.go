@@ -18,9 +18,7 @@ func TestPrivilegedStatusPage(t *testing.T) {
 	page := startBrowser(t)
 	b := newTestbed(t)
 	defer b.destroy(t)
-	const slowPromotion = "sleep 5" // It makes the failover last long enough to be seen.
-	require.NoError(t, steps(onMachines(false, "--backup", b.mountRepository("/mnt")), awaitRestoreTest,
-		configure(standbys, "postgresql.pre_promote", slowPromotion))(b))
+	require.NoError(t, steps(onMachines(false, "--backup", b.mountRepository("/mnt")), awaitRestoreTest)(b))
 	lost := b.leader
 	require.NoError(t, page.open(b.standbys[0]))
 	requireShown := func(name, pattern string) {
@@ -37,12 +35,20 @@ func TestPrivilegedStatusPage(t *testing.T) {
 
 	require.NoError(t, page.await(`$('verdict').innerText.startsWith('OK')`))
 	lost.Kill()
-	requireShown("status-page-failover", "^Critical.*pplications cannot write")
-	require.NoError(t, configure(standbys, "postgresql.pre_promote", nil)(b))
 	requireShown("status-page-member-down", "^Critical.*Applications can write.*"+lost.Name+" is down.*"+lost.Name+`[\sA-Za-z]+Down\s+since`)
 	lost.Start()
 	require.NoError(t, b.awaitOK())
 	requireShown("status-page", "^OK.*2 of 2")
+
+	require.NoError(t, page.open(lost))
+	lost = b.leader
+	// The script makes the failover last long enough to be seen.
+	require.NoError(t, steps(configure(everyone, "postgresql.pre_promote", "sleep 5"), (*testbed).awaitOK)(b))
+	lost.Kill()
+	requireShown("status-page-failover", "^Critical.*Applications cannot write until.*"+lost.Name+" is down")
+	lost.Start()
+	require.NoError(t, b.awaitOK())
+
 	require.NoError(t, shell(leader, "! cat /dev/zero > /mnt/ballast")(b))
 	b.admitTestUser()
 	require.NoError(t, writeIncompressibleWAL(b))
