@@ -74,17 +74,21 @@ func findingTitle(f Finding) string {
 	return string(f.Code) + " (" + f.Member + ")"
 }
 
-// mergeMembers merges findings that differ only in their member.
+// mergeMembers merges findings that differ only in their member, which the remedy may name as the place to act.
 func mergeMembers(findings []Finding) (merged []Finding) {
+	var anonymous []Finding // the elements of merged without their members
 	for _, f := range findings {
-		i := slices.IndexFunc(merged, func(g Finding) bool {
-			g.Member = f.Member
-			return g == f
-		})
-		if i < 0 {
-			merged = append(merged, f)
-		} else {
+		key := f
+		key.Member = ""
+		if f.Member != "" {
+			key.Remedy = strings.ReplaceAll(f.Remedy, "on "+f.Member, "on each of them")
+		}
+		if i := slices.Index(anonymous, key); i >= 0 {
 			merged[i].Member += ", " + f.Member
+			merged[i].Remedy = key.Remedy
+		} else {
+			anonymous = append(anonymous, key)
+			merged = append(merged, f)
 		}
 	}
 	return merged

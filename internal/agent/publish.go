@@ -242,7 +242,7 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 
 // leaderKeyOps returns the writes of the leader's changed keys, which are sent with a renewal.
 func (n *Node) leaderKeyOps() []dcs.Op {
-	ops := slices.Concat(n.memberKeyOps(), n.dropSyncKeyOps(), n.slots.RosterKeyOps())
+	ops := slices.Concat(n.memberKeyOps(), n.dropSyncKeyOps(), n.slots.SeenMembersKeyOps())
 	if !n.postgresHasLeaderRole() {
 		return ops
 	}

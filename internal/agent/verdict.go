@@ -83,7 +83,7 @@ func (m *verdictMonitor) dcsFingerprint() string {
 	var b strings.Builder
 	r := m.report.Load()
 	fmt.Fprintln(&b, m.store.Leader.Name, m.store.ReadErr == nil, len(r.Problems), len(r.FailedProbes), len(r.Differences))
-	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters, cluster.KeyRoster} {
+	for _, key := range []string{cluster.KeyConfig, cluster.KeySync, cluster.KeyDCSVoters, cluster.KeySeenMembers} {
 		item, _ := m.store.Snapshot.Item(key)
 		b.Write(item.Value)
 	}

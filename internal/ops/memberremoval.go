@@ -231,7 +231,7 @@ func (r MemberRemoval) isSlotDropPending(s State) bool {
 	return s.MemberRemoval.Active() && s.MemberRemoval.Member == r.Member
 }
 
-// isMemberKnown reports whether the member has a key, a slot, an entry in the roster or the failsafe list, or an unfinished
+// isMemberKnown reports whether the member has a key, a slot, an entry in the list of seen members or the failsafe list, or an unfinished
 // removal.
 func (r MemberRemoval) isMemberKnown(s State) bool {
 	_, present := s.Member(r.Member)

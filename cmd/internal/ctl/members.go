@@ -72,7 +72,7 @@ func (a *app) listCommand() *cobra.Command {
 	c.Flags().BoolVarP(&extended, "extended", "e", false, "also show empty columns for pending restarts, scheduled restarts and tags")
 	c.Flags().BoolVarP(&stamp, "timestamp", "t", false, "print the current time first")
 	if !a.patronictlMode {
-		c.Flags().BoolVar(&verbose, "verbose", false, "also show consequences, fencing, durability and the failover forecast (pretty format only)")
+		c.Flags().BoolVar(&verbose, "verbose", false, "also show consequences, fencing, durability and forecasts (pretty format only)")
 	}
 	w.addFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {

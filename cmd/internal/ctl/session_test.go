@@ -133,7 +133,7 @@ func TestListWithoutMember(t *testing.T) {
 
 func TestTablesShowSinceWhenMembersAreDown(t *testing.T) {
 	responses := statuses()
-	responses["roster"] = `{"pg1":{},"pg2":{},"pg-3":{"down_since":"2030-01-15T12:00:00Z"},"pg4":{}}`
+	responses["seen_members"] = `{"pg1":{},"pg2":{},"pg-3":{"down_since":"2030-01-15T12:00:00Z"},"pg4":{}}`
 	responses["status"] = `{"retain_slots":["pg1","pg2","pg_3"]}`
 	responses["dcs_voters"] = `{"voters":["pg1","pg2","w"],"unreachable":["w"],"unreachable_since":{"w":"2031-01-15T12:00:00Z"}}`
 	run := program(t, responses)

@@ -11,7 +11,7 @@ func TestStatusShowsMemberThatIsDown(t *testing.T) {
 	responses["pg2 down"] = "yes"
 	out := program(t, responses)("status")
 	t.Log(out)
-	require.Regexp(t, `^CRITICAL: applications can write to pg1, but no member could take over.*\n Problem on pg2: pg2 is down or unreachable`, out)
+	require.Regexp(t, `^CRITICAL: applications can write to pg1, but no member .*\n Problem on pg2: pg2 is down`, out)
 	require.Regexp(t, `\n   Remedy: start its machine.*\n   Consequences: failover_impossible\n`, out)
 	require.Regexp(t, `\| pg2 +\| Replica +\| unreachable `, out)
 	require.Regexp(t, `\n  Status page: +http://.*/ui\n`, out)

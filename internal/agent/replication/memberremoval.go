@@ -12,7 +12,7 @@ import (
 // An operator removes an absent member by writing a cluster.MemberRemoval record. The leader then ends the
 // retention of the member's slot early, in three steps:
 //
-//  1. It omits the slot from retain_slots in the status key, and the member from the roster. Replicas drop their
+//  1. It omits the slot from retain_slots in the status key, and the member from the list of seen members. Replicas drop their
 //     copies of the slot when they read that.
 //  2. It drops its own slot.
 //  3. It deletes the request.
@@ -52,7 +52,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 	_, isLeader := s.lease.LatestEpoch()
 	returned := s.Store.HasSlotOwner(slot)
 	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.Config.Settings.UseSlots)
-	done = done && cluster.ReadRoster(s.Store.Snapshot).NameForSlot(slot) == ""
+	done = done && cluster.ReadSeenMembers(s.Store.Snapshot).NameForSlot(slot) == ""
 	if !isLeader || !returned && !done {
 		return
 	}

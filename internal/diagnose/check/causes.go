@@ -81,6 +81,9 @@ var consequenceRules = []consequenceRule{{
 	applies:  func(e *evaluation, f Finding) bool { return f.Member == "" && e.isDCSOutage() },
 	anywhere: dcsOutageCodes,
 }, {
+	causes:   []problem.Code{problemcode.DCSWriteFailed},
+	anywhere: []problem.Code{problemcode.FailoverImpossible, problemcode.NoLeader},
+}, {
 	causes: []problem.Code{problemcode.RepositoryEmptied, problemcode.RepositoryDamaged, problemcode.RepositoryTakenOver,
 		problemcode.RepositoryFull, problemcode.RepositoryNotWritable, problemcode.RepositoryUnreachable},
 	applies: func(_ *evaluation, f Finding) bool { return f.Member == "" },

@@ -91,6 +91,16 @@ func TestCauses(t *testing.T) {
 	}
 }
 
+func TestRemedyForSeveralMembersIsGivenOnce(t *testing.T) {
+	finding := func(member string) Finding {
+		return Finding{Code: problemcode.ReplayPaused, Severity: Warning, Member: member, Remedy: "resume it on " + member}
+	}
+	causes := health.Diagnose([]Finding{finding("pg2"), finding("pg3")})[0].Causes
+	require.Len(t, causes, 1)
+	require.Equal(t, "pg2, pg3", causes[0].Member)
+	require.Equal(t, "resume it on each of them", causes[0].Remedy)
+}
+
 // The reduction must neither hide a finding nor lower the verdict.
 func TestEveryConsequenceHasItsCause(t *testing.T) {
 	for _, test := range slices.Concat(evaluateTests, backupTests, indicatorTests) {

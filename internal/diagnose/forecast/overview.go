@@ -27,8 +27,8 @@ type clusterView struct {
 	cluster.Cluster
 	snap     dcs.Snapshot
 	statuses []api.PollResult
-	absent   cluster.Roster // the data members without a key
-	dcsDown  bool           // the DCS is unreachable, and snap is its last known content
+	absent   cluster.SeenMembers // the data members without a key
+	dcsDown  bool                // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
 	leaderLossForecast health.Forecast
