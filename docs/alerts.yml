@@ -19,8 +19,7 @@ groups:
           summary: "{{ $labels.scope }}: no member accepts writes"
           description: >-
             The cluster has not accepted writes for a minute, which is longer than a failover takes. Run "pgregent
-            explain {{ $labels.scope }}" for the cause and the remedy. If members are permanently lost, promote another
-            one with "pgregent failover".
+            status {{ $labels.scope }}" for the cause and the remedy.
 
       - alert: PgregentMultiplePrimaries
         expr: sum by (scope) (patroni_primary) > 1

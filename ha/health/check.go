@@ -220,6 +220,9 @@ func (r CheckResult) describeFailover() string {
 	if f.MayLoseCommits {
 		loss = fmt.Sprintf("commits that have not reached it would be lost (now %s of WAL)", humanize.Bytes(uint64(f.LagBytes)))
 	}
+	if slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Code == problemcode.UnloggedTables }) {
+		loss += "; unlogged tables would be emptied"
+	}
 	predicted := Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
 		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys, Subscriptions: f.Subscriptions,
 		Assumptions: f.Assumptions}

@@ -74,18 +74,19 @@ func findingTitle(f Finding) string {
 	return string(f.Code) + " (" + f.Member + ")"
 }
 
-// mergeMembers merges findings that differ only in their member, which the remedy may name as the place to act.
+// mergeMembers merges findings that differ only in their member, which their texts may name as a place.
 func mergeMembers(findings []Finding) (merged []Finding) {
 	var anonymous []Finding // the elements of merged without their members
 	for _, f := range findings {
 		key := f
 		key.Member = ""
 		if f.Member != "" {
+			key.Cause = strings.ReplaceAll(f.Cause, "on "+f.Member, "on each of them")
 			key.Remedy = strings.ReplaceAll(f.Remedy, "on "+f.Member, "on each of them")
 		}
 		if i := slices.Index(anonymous, key); i >= 0 {
 			merged[i].Member += ", " + f.Member
-			merged[i].Remedy = key.Remedy
+			merged[i].Cause, merged[i].Remedy = key.Cause, key.Remedy
 		} else {
 			anonymous = append(anonymous, key)
 			merged = append(merged, f)

@@ -65,7 +65,7 @@ var noLeaderRemedies = map[policy.Reason]string{
 	policy.ReasonWaitVotes:         remedyOtherMembers,
 	policy.ReasonWaitLease:         "check that the DCS accepts writes, and start the members that are down",
 	policy.ReasonNotBest:           "read that member's log to find out why it does not take over, or stop its agent",
-	policy.ReasonNoLeader:          "correct the cause; `pgregent explain` shows the state of all members",
+	policy.ReasonNoLeader:          "correct the cause; `pgregent explain --verbose` shows the state of all members",
 	policy.ReasonWaitBootstrap:     remedyOtherMembers,
 	policy.ReasonDataProblem:       remedyDataDir,
 	policy.ReasonDataIncomplete:    "mount the missing file system, or start another member",

@@ -129,6 +129,8 @@ func (c *leaderComparer) compareWithLeader(ctx context.Context) api.Comparison {
 		result.Differences = append(result.Differences, compare.FindBrokenCommands(self, self)...)
 		return result
 	}
+	key, _ := c.Store.Member(self.Name)
+	result.Differences = append(result.Differences, compare.PendingAlterSystemOnStandby(key, profile)...)
 	leader, isPresent := c.Store.Member(c.leader.Name)
 	switch theirs, err := c.requestComparison(ctx, leader); {
 	case isPresent && errors.Is(err, errors.ErrUnsupported):

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"maps"
 	"net"
 	"net/url"
@@ -120,7 +121,11 @@ func (p *prober) probeStateDir(ctx context.Context) feature.ProbeResult {
 	if errors.Is(err, statedir.ErrClosed) {
 		return feature.ProbeResult{Kind: api.ProbeState, Outcome: feature.ProbeUnknown, Error: err.Error(), Remedy: "start the agent"}
 	}
-	return probeResultFromError(api.ProbeState, "", err, "free space on its file system, correct its permissions, or repair the disk")
+	remedy := "free space on its file system, or repair the disk"
+	if errors.Is(err, fs.ErrPermission) {
+		remedy = "correct the owner and the permissions of the state directory"
+	}
+	return probeResultFromError(api.ProbeState, "", err, remedy)
 }
 
 // probeGuard requests the guard's state. The loop of an idle standby does so only once in loop_wait.

@@ -57,14 +57,14 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 		found = append(found, problem.Problem{
 			Code:   problemcode.FsyncOff,
 			Cause:  "fsync is off, so a machine crash can lose acknowledged commits or corrupt the database",
-			Remedy: "set fsync to on",
+			Remedy: turnOnRemedy("fsync"),
 		})
 	}
 	if r.FullPageWrites == "off" {
 		found = append(found, problem.Problem{
 			Code:   problemcode.FullPageWritesOff,
 			Cause:  "full_page_writes is off, so a machine crash can leave torn pages",
-			Remedy: "set full_page_writes to on, unless the file system writes pages atomically",
+			Remedy: "unless the file system writes pages atomically, " + turnOnRemedy("full_page_writes"),
 		})
 	}
 	if all := r.Exempt; len(all) > 0 {
@@ -84,6 +84,11 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 		})
 	}
 	return found
+}
+
+func turnOnRemedy(parameter string) string {
+	return "run `pgregent edit-config -p " + parameter + "=on`, and remove any other value from the agent's configuration file " +
+		"and from ALTER SYSTEM"
 }
 
 // defaultReadOnlyProblem reports that a configuration file turns default_transaction_read_only on.

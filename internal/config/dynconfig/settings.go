@@ -76,7 +76,7 @@ func Settings() []Setting {
 				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
 		{keyLeaderSilenceTolerance, TypeDuration, "600ms", false,
 			"How long the leader's host may be silent before an early failover, from 100ms to 10s. A lower value shortens " +
-				"the outage, but a stall of that length then causes a failover. `pgregent check` shows the longest silence so far."},
+				"the outage, but a stall of that length then causes a failover. `pgregent check --verbose` shows the longest silence so far."},
 		{"crash_failover_threshold", TypeBytes, "134217728", false,
 			"When the primary crashes, a standby that has every acknowledged commit takes over if it has at least this " +
 				"much less WAL to replay than crash recovery. -1 always recovers in place."},

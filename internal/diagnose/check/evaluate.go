@@ -254,7 +254,7 @@ func (e *evaluation) checkSyncStandbys() {
 		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause, "repair or add a replica")
 	default:
 		e.addFinding(problemcode.TooFewSyncStandbys, leader.Name, cause,
-			"repair or add replicas, or lower synchronous_node_count")
+			fmt.Sprintf("repair or add replicas, or run `pgregent edit-config -s synchronous_node_count=%d`", max(len(standbys), 1)))
 	}
 }
 
@@ -299,15 +299,15 @@ func (e *evaluation) checkAvailability() *Failover {
 	}
 	e.checkLeaderCanCommit()
 
-	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag; " +
-		"`pgregent explain` shows why each one is ineligible"
+	const addReplica = "make a replica eligible: start or repair it, let it catch up, or remove its nofailover tag from its " +
+		"configuration file and reload it"
 	switch {
 	case e.clusterState.Config.Pause:
 		failover = &Failover{Obstacle: "the cluster is paused"}
 	case e.clusterState.Config.ManualFailover:
 		failover = &Failover{Obstacle: "failover is manual"}
 		e.addFinding(problemcode.FailoverManual, "", "automatic failover is off because failover is manual",
-			"set failover to automatic"+e.orAcknowledge(problemcode.FailoverManual))
+			"run `pgregent edit-config -s failover=automatic`"+e.orAcknowledge(problemcode.FailoverManual))
 	case e.isDCSOutage():
 		failover = &Failover{Obstacle: "the DCS is unreachable"}
 	case len(e.Members) == 1 && len(e.clusterState.AbsentMembers(e.Snapshot)) == 0:
@@ -316,7 +316,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	case !failover.Possible && e.dcsToleratesNoVoterLoss(): // checkDCSVoters has reported it.
 	case !failover.Possible:
 		remedy := addReplica
-		if len(e.findings) > 0 {
+		if slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Severity != OK && f.Member != "" }) {
 			remedy = "resolve the other findings first; if this one remains, " + addReplica
 		}
 		e.addFinding(problemcode.FailoverImpossible, "",
@@ -433,7 +433,7 @@ func (e *evaluation) reportNoLeader(f health.Forecast) {
 	// The forecast includes each member's reason.
 	e.findings = slices.DeleteFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.NoLeader })
 	e.addFinding(problemcode.NoLeader, "", "the cluster has no leader and cannot elect one: "+f.Why,
-		e.remediesOr("start the members that are down; `pgregent explain` shows the state of each one"))
+		e.remediesOr("start the members that are down; `pgregent explain --verbose` shows the state of each one"))
 }
 
 // checkLeaderCanCommit reports a leader that responds but cannot commit.

@@ -74,7 +74,8 @@ func (e *evaluation) checkCollations(m Member, stale []feature.StaleCollation) {
 	if first.Name != "" {
 		object = "COLLATION " + first.Name + " REFRESH"
 	}
-	remedy := fmt.Sprintf("once all members have the same library version, run `REINDEX DATABASE %s` and then `ALTER %s VERSION` "+
+	remedy := fmt.Sprintf("once all members have the same library version, run `REINDEX DATABASE %s`, which blocks writes, "+
+		"and then `ALTER %s VERSION` "+
 		"in that database on the primary", first.Database, object)
 	if len(stale) > 1 {
 		remedy += ", and do the same for the others"

@@ -86,12 +86,16 @@ func (e *evaluation) reportNoStatus(m Member) {
 	if m.Name == e.clusterState.Leader.Name {
 		severity = Critical
 	}
+	remedy := "start its machine and its agent; if they are running, check the network and restapi.connect_address"
+	if e.isDCSOutage() {
+		remedy += "; do not promote PostgreSQL by hand, because the others may have elected a leader"
+	}
 	err := m.Err
 	if request, ok := errors.AsType[*url.Error](err); ok { // The network's error names the address, too.
 		err = request.Err
 	}
 	e.addFindingAs(severity, problemcode.MemberUnreachable, m.Name, fmt.Sprintf("%s is down or unreachable: %v", m.Name, err),
-		"start its machine and its agent; if they are running, check the network and restapi.connect_address")
+		remedy)
 	e.checkLastKnownProblems(m)
 }
 
@@ -207,7 +211,7 @@ func (e *evaluation) checkPendingRestart(m Member) {
 		e.addFinding(problemcode.NewBinaries, m.Name, key.NewBinaries.String()+
 			"; a restart is urgent, because new sessions may fail to load PL/pgSQL and extensions", remedy)
 	}
-	if !key.PendingRestart {
+	if !key.PendingRestart || e.hasProblem(m, problemcode.RestartPending) {
 		return
 	}
 	cause := "changed parameters take effect only after a restart"

@@ -3,6 +3,7 @@ package compare
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -38,19 +39,36 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 // PendingAlterSystem describes the leader's pending changes that come from ALTER SYSTEM, and how to make them on all members.
 // A rolling restart would apply them only to a server that is a standby afterward. Both results are empty if there are none.
 func PendingAlterSystem(key cluster.Member, profile feature.Profile) (cause, remedy string) {
-	var names, commands []string
-	for _, name := range (Member{Profile: profile}).settingNames() {
-		change, isPending := key.PendingRestartReason[name]
-		if s := profile.Settings[name]; isPending && s.Altered && s.Source != feature.SettingFromCommandLine {
-			names = append(names, name)
-			commands = append(commands, editConfigCommand(name, change.New))
-		}
+	names := pendingAlteredParameters(key, profile)
+	var commands []string
+	for _, name := range names {
+		commands = append(commands, editConfigCommand(name, key.PendingRestartReason[name].New))
 	}
 	if len(names) == 0 {
 		return "", ""
 	}
 	return fmt.Sprintf("ALTER SYSTEM, which affects only %s, has set %s", key.Name, strings.Join(names, ", ")),
 		"to change all members, first run " + strings.Join(commands, " and ") + "; " + alterSystemResetRemedy(key.Name, names...)
+}
+
+// PendingAlterSystemOnStandby reports a standby's pending changes that come from ALTER SYSTEM. No preflight check has seen them, so
+// the usual advice to restart could keep the standby from starting.
+func PendingAlterSystemOnStandby(key cluster.Member, profile feature.Profile) []problem.Problem {
+	names := pendingAlteredParameters(key, profile)
+	if len(names) == 0 {
+		return nil
+	}
+	return []problem.Problem{{Code: problemcode.RestartPending,
+		Cause:  "ALTER SYSTEM has set " + strings.Join(names, ", ") + " on " + key.Name + ", which takes effect there at its next start",
+		Remedy: alterSystemResetRemedy(key.Name, names...) + "; `pgregent edit-config` checks a change and makes it on all members"}}
+}
+
+func pendingAlteredParameters(key cluster.Member, profile feature.Profile) []string {
+	return slices.DeleteFunc((Member{Profile: profile}).settingNames(), func(name string) bool {
+		_, isPending := key.PendingRestartReason[name]
+		s := profile.Settings[name]
+		return !isPending || !s.Altered || s.Source == feature.SettingFromCommandLine
+	})
 }
 
 func alterSystemResetRemedy(member string, parameters ...string) string {

@@ -44,7 +44,7 @@ var documented = []condition{{
 }, {
 	name:   "replay-hangs",
 	inject: suspend(standbys, "startup"),
-	names:  "replay|startup process",
+	names:  "replay|startup (process|recovering)",
 	repair: resumeProcesses,
 }, {
 	name: "replication-role-expired",
@@ -162,7 +162,7 @@ var documented = []condition{{
 }, {
 	name:   "alter-system-missing-library",
 	inject: alterSystem(standby, "SET shared_preload_libraries = 'uninstalled'"),
-	names:  "shared_preload_libraries",
+	names:  "RESET shared_preload_libraries",
 	repair: alterSystem(standby, "RESET shared_preload_libraries"),
 }, {
 	name:   "standby-does-not-archive",

@@ -117,9 +117,8 @@ func (b *testbed) diagnose(command string, outputs map[string]string) (verdict, 
 	for _, match := range problemPattern.FindAllStringSubmatch(text, -1) {
 		codes = append(codes, match[1]+match[2])
 	}
-	// The operator of TestVerdict accepts the same two kinds of remedy.
 	unwrapped := strings.Join(strings.Fields(text), " ")
-	namesRepair := regexp.MustCompile("(?i)"+b.condition.names).MatchString(unwrapped) || strings.Contains(unwrapped, "Remedy: run `")
+	namesRepair := regexp.MustCompile("(?i)" + b.condition.names).MatchString(unwrapped)
 	switch codes = slices.Compact(codes); {
 	case b.condition.names == "":
 		return "", "", fmt.Errorf("%s reports a condition that needs no repair", command)

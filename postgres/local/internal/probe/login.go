@@ -30,7 +30,7 @@ func (p prober) probeAllDatabases(ctx context.Context, conn *pgconn.PgConn, befo
 	free := before.Limit - before.Sessions
 	if free <= 0 {
 		err := fmt.Errorf("all %d connections that max_connections leaves for ordinary users are in use", before.Limit)
-		return []feature.ProbeResult{newResult(feature.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections")}
+		return []feature.ProbeResult{newResult(feature.ProbeLogin, "", err, "terminate idle sessions, or raise max_connections and restart")}
 	}
 	// Reserve the last tenth of the time for reading the catalog again, which explains the logins that failed.
 	deadline, _ := ctx.Deadline()
