@@ -4,21 +4,15 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/embedded"
+	"github.com/pgregent/pgregent/internal/embedded/embeddeddcs"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // isRemovedMember reports whether the configuration is that of a member that has learned of its removal from the embedded DCS.
 // Its failure to read the DCS then says nothing about the other machines.
-func (s *session) isRemovedMember() bool {
-	return s.config.Embedded != nil && embedded.IsMarkedRemoved(*s.config.Embedded)
-}
+func (s *session) isRemovedMember() bool { return s.rejoinAdvice() != "" }
 
-// rejoinAdvice says how a removed member can be used again.
-func (s *session) rejoinAdvice() string {
-	return "use the configuration file of a current member; to make " + s.config.Name + " a member again, " +
-		embedded.RejoinRemedy(*s.config.Embedded)
-}
+func (s *session) rejoinAdvice() string { return embeddeddcs.AdviceIfRemoved(s.config.Embedded) }
 
 // explainRemoval gives the removal of the local member as the reason why the DCS could not be read.
 func (s *session) explainRemoval(findings []health.Finding) {

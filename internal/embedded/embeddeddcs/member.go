@@ -28,9 +28,8 @@ type Member struct {
 //
 // o.Backends need not include [Backend]. If the member uses an external DCS, operations that read the DCS need its backend.
 //
-// Membership, CreateToken, CreateCA and the removal of a member also work with the configuration of a client. For all other
-// operations, the caller must make sure that path is the member's own file. They and CreateCA need an empty o.DCSURL, which
-// would hide the member's embedded DCS.
+// Most operations need the member's own file, which the caller must ensure, and an empty o.DCSURL, because a URL hides the member's
+// embedded DCS. Membership, CreateToken and the removal of a member need neither. CreateCA needs only the empty o.DCSURL.
 func Open(path string, o admin.LoadOptions) (*Member, error) {
 	o.Backends = append(slices.Clone(o.Backends), Backend())
 	if o.Environ == nil {
@@ -49,6 +48,15 @@ func Open(path string, o admin.LoadOptions) (*Member, error) {
 		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
 	return &Member{path: path, options: o, file: f, etcd: embeddedConfig(f.Settings)}, nil
+}
+
+// AdviceIfRemoved says how a member that has learned of its removal from the embedded DCS can be used again. For any other member,
+// and if c is nil, it returns "".
+func AdviceIfRemoved(c *embedded.Config) string {
+	if c == nil || !embedded.IsMarkedRemoved(*c) {
+		return ""
+	}
+	return "use the configuration file of a current member; to make " + c.Name + " a member again, " + embedded.RejoinRemedy(*c)
 }
 
 // Name returns the name of the member.
