@@ -84,7 +84,7 @@ func TestVerdictIsContinuous(t *testing.T) {
 			verdict := *n.agent().Report().Verdict
 			require.Len(c.t, verdict.Members, 3)
 			require.Equal(c.t, api.Verdict{Severity: health.SeverityOK, Findings: []health.Finding{}, FailoverPossible: new(true),
-				Members: verdict.Members}, verdict)
+				Writes: "applications can write to " + c.leader().agent().Report().Name, Members: verdict.Members}, verdict)
 		}
 
 		c.nodes["pg2"].fake.UpdateState(func(s *fakepg.FakeState) {

@@ -275,7 +275,7 @@ function verdict() {
 	}
 	if (!serves) {
 		const outage = ongoingOutage()
-		const duration = outage ? ` for ${downtime(outage)}` : ''
+		const duration = outage ? ` for ${downtime(outage)} so far` : ''
 		return { ...severity, note: (leader ? 'not accepting writes' : 'no leader') + duration }
 	}
 	if (cluster.paused) return { ...severity, note: 'paused, so automatic failover is disabled' }

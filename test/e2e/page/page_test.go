@@ -38,7 +38,7 @@ func TestHealth(t *testing.T) {
 		{"Critical not accepting writes", func(o *overview.Overview) { o.Healthy, o.AcceptsWrites = false, false }},
 		{"OK standby cluster", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Role = false, "standby leader" }},
 		{"Critical leader unreachable", func(o *overview.Overview) { o.AcceptsWrites, o.Members[0].Reachable = false, false }},
-		{"Critical no leader for 4 min", func(o *overview.Overview) { *o = down() }},
+		{"Critical no leader for at most 4 min", func(o *overview.Overview) { *o = down() }},
 	} {
 		o := healthy()
 		c.change(&o)
@@ -271,7 +271,7 @@ func TestScreenReader(t *testing.T) {
 		require.Len(t, all[role], 1, role)
 	}
 	require.Subset(t, all["button"], []string{"Earlier", "Zoom in", "7d"})
-	require.Subset(t, all["columnheader"], []string{"Member", "Role", "State", "Lag", "Start", "Downtime", "Data loss"})
+	require.Subset(t, all["columnheader"], []string{"Member", "Role", "State", "Lag", "Start", "No primary", "Data loss"})
 }
 
 // contrastScript is a script that finds text below the WCAG AA contrast ratio.
