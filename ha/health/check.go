@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -209,7 +210,7 @@ func (r CheckResult) describeFailover() string {
 		for _, finding := range r.Findings { // do not repeat a long explanation
 			hasNoLeader := finding.Code == problemcode.NoLeader && r.Leader == ""
 			if finding.Code == problemcode.FailoverImpossible || hasNoLeader {
-				return fmt.Sprintf("not possible; see %s below", finding.Code)
+				return fmt.Sprintf("not possible; see %s below", cmp.Or(finding.CausedBy, finding.Code))
 			}
 		}
 		return "not possible: " + f.Obstacle

@@ -59,8 +59,8 @@ const (
 
 // noLeaderRemedies holds the remedy for each reason that can keep a cluster without a leader.
 var noLeaderRemedies = map[policy.Reason]string{
-	policy.ReasonNotEligible:       "correct the cause, or start a member that is eligible; `pgregent check` shows what else can be done",
-	policy.ReasonWaitTarget:        "start the member that has all WAL; if it is lost, `pgregent check` shows what else can be done",
+	policy.ReasonNotEligible:       "correct the cause, or start a member that is eligible; `pgregent check --verbose` shows other ways",
+	policy.ReasonWaitTarget:        "start the member that has all WAL; if it is lost, `pgregent check --verbose` shows other ways",
 	policy.ReasonWaitMembers:       remedyOtherMembers,
 	policy.ReasonWaitVotes:         remedyOtherMembers,
 	policy.ReasonWaitLease:         "check that the DCS accepts writes, and start the members that are down",

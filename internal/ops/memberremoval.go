@@ -188,7 +188,7 @@ func (r MemberRemoval) checkSlotRemovable(ctx context.Context, s State) error {
 	case owner >= 0:
 		return errors.New("it is running; stop its agent first")
 	case s.Leader.Name == "":
-		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent status")
 	case s.Config.Pause:
 		return errors.New("the cluster is paused, so no slot is dropped; run pgregent resume first")
 	case leader.Pgregent == "":

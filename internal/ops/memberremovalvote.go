@@ -90,7 +90,7 @@ func (r MemberRemoval) checkNotLeaderOrPaused(s State) error {
 	case !hasData:
 		return nil
 	case s.Leader.Name == "":
-		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent status")
 	}
 	if err := r.checkNoConflictingOperation(s); err != nil {
 		return err

@@ -116,9 +116,9 @@ func TestRollingMinorUpgrade(t *testing.T) {
 	install(first, newer, "exit 1")
 	install(second, newer, ":")
 	rig.Eventually(t, 60*time.Second, "list shows the new binaries", func() bool {
-		return strings.Count(list(t, leader), "needs a restart: PostgreSQL 15.99 is installed") == 3
+		return strings.Contains(list(t, leader), "Problem on pg1, pg2, pg3: PostgreSQL 15.99 is installed")
 	})
-	require.Equal(t, 3, strings.Count(list(t, leader), "15.99 is installed"), "each member is mentioned once")
+	require.Equal(t, 1, strings.Count(list(t, leader), "15.99 is installed"), "it is mentioned once")
 	out, _, _ := tool("", rig.ProgramPath("pgregent"), "check", "-c", leader.ConfigFile)
 	require.Contains(t, out, "new_binaries_installed")
 

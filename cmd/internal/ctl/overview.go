@@ -50,26 +50,21 @@ func isSurvivalMisleading(o overview.Overview) bool {
 	return v != nil && v.Severity == health.SeverityCritical && v.FailoverPossible != nil && *v.FailoverPossible
 }
 
-// printMemberWarnings prints what the member table does not show: unreachable members, whose rows may be stale, and members
-// that have left the DCS.
+// printMemberWarnings prints what the member table does not show: that the rows of unreachable members may be stale.
 func (s *session) printMemberWarnings(o overview.Overview) {
 	a := s.app
 	if s.status.Moved {
 		a.printTableFootnote(" "+a.colorize(yellow, "Warning:")+" ", admin.ErrMoved.Error())
 	}
 	for _, m := range o.Members {
-		if m.Reachable {
+		if _, hasKey := s.status.Member(m.Name); m.Reachable || !hasKey {
 			continue
 		}
 		since := ""
 		if !m.LastContact.IsZero() {
 			since = ", last seen " + formatTime(m.LastContact)
 		}
-		consequence := "showing its last state from the DCS"
-		if _, listed := s.status.Member(m.Name); !listed {
-			consequence = "it has no key in the DCS"
-		}
-		a.printTableFootnote(" ", fmt.Sprintf("%s: %s%s; %s", a.colorize(yellow, m.Name), m.State, since, consequence))
+		a.printTableFootnote(" ", fmt.Sprintf("%s: %s%s; showing its last state from the DCS", a.colorize(yellow, m.Name), m.State, since))
 	}
 }
 

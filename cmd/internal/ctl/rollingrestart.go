@@ -117,15 +117,9 @@ func (a *app) printRollingPlan(plan admin.Plan, scheduledAt time.Time, isDryRun 
 	a.printPlanWarnings(plan.Warnings)
 }
 
-// printRestartStatusNotes prints, below the member table, the members with newer binaries and a rolling restart that is
-// active or has failed.
+// printRestartStatusNotes prints, below the member table, a rolling restart that is active or has failed.
 func (s *session) printRestartStatusNotes() {
 	a := s.app
-	for _, m := range s.status.Members {
-		if m.NewBinaries != "" {
-			a.printTableFootnote(" ", m.Name+" needs a restart: "+m.NewBinaries)
-		}
-	}
 	switch r := s.status.RollingRestart; r.State {
 	case operation.StateRunning:
 		progress := r.DescribeRestarted()

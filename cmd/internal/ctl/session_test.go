@@ -128,7 +128,7 @@ func TestListWithoutMember(t *testing.T) {
 	require.Contains(t, program(t, responses)("list"), line)
 
 	responses["failsafe_mode"], responses["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, responses)("list"), "\n pg3: down; it has no key in the DCS\n")
+	require.Regexp(t, `\| pg3 +\| +\| +\| down `, program(t, responses)("list"))
 }
 
 func TestTablesShowSinceWhenMembersAreDown(t *testing.T) {

@@ -112,6 +112,19 @@ func (e *evaluation) addFindingAs(severity Severity, code problem.Code, member, 
 		Finding{Code: code, Severity: severity, Member: member, Cause: oneLine(cause), Remedy: oneLine(remedy)})
 }
 
+func (e *evaluation) hasFinding(code problem.Code) bool {
+	return slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Code == code })
+}
+
+// ifGoneRemedy returns the end of the remedy for a machine that is down. Without a leader or a DCS, the machine cannot be removed,
+// and the way on can lose commits. That is therefore left to the finding about the outage.
+func (e *evaluation) ifGoneRemedy(name string) string {
+	if e.clusterState.Leader.Name == "" || e.isDCSOutage() {
+		return "; if it is gone for good, see `pgregent status --verbose`, and do not promote PostgreSQL by hand"
+	}
+	return "; if it is gone for good, run `pgregent member remove " + printable(name) + "`"
+}
+
 // respondingMember returns the named member and reports whether it responded.
 func (e *evaluation) respondingMember(name string) (Member, bool) {
 	i := slices.IndexFunc(e.Members, func(m Member) bool { return m.Name == name })
@@ -175,7 +188,7 @@ func (e *evaluation) checkMissingMembers() {
 	for _, name := range slices.Sorted(maps.Keys(e.clusterState.AbsentMembers(e.Snapshot))) {
 		if !slices.ContainsFunc(e.Members, func(m Member) bool { return slotname.ForMember(m.Name) == slotname.ForMember(name) }) {
 			e.addFinding(problemcode.MemberMissing, name, name+" is down: its agent has stopped or cannot reach the DCS",
-				"start its machine and its agent; if it is gone for good, run `pgregent member remove "+printable(name)+"`")
+				"start its machine and its agent"+e.ifGoneRemedy(name))
 		}
 	}
 }

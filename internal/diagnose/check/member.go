@@ -87,8 +87,8 @@ func (e *evaluation) reportNoStatus(m Member) {
 		severity = Critical
 	}
 	remedy := "start its machine and its agent; if they are running, check the network and restapi.connect_address"
-	if e.isDCSOutage() {
-		remedy += "; do not promote PostgreSQL by hand, because the others may have elected a leader"
+	if e.isDCSOutage() || e.clusterState.Leader.Name == "" {
+		remedy += e.ifGoneRemedy(m.Name)
 	}
 	err := m.Err
 	if request, ok := errors.AsType[*url.Error](err); ok { // The network's error names the address, too.

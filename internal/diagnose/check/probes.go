@@ -19,6 +19,9 @@ type failedProbeGroup struct {
 	members, targets    []string
 }
 
+// onThisMember stands for the place in the remedy of a group.
+const onThisMember = "on this member"
+
 // checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.
 func (e *evaluation) checkProbes() {
 	var groups []failedProbeGroup
@@ -31,6 +34,7 @@ func (e *evaluation) checkProbes() {
 			}
 			target := r.Target
 			r.Target = ""
+			r.Remedy = strings.ReplaceAll(r.Remedy, "on "+m.Name, onThisMember)
 			i := slices.IndexFunc(groups, func(g failedProbeGroup) bool { return g.ProbeResult == r })
 			if i < 0 {
 				i = len(groups)
@@ -178,7 +182,7 @@ func (e *evaluation) reportFailedProbes(g failedProbeGroup) {
 		return
 	}
 	for _, member := range g.members {
-		e.addFindingAs(severity, code, member, cause, g.Remedy)
+		e.addFindingAs(severity, code, member, cause, strings.ReplaceAll(g.Remedy, onThisMember, "on "+member))
 	}
 }
 

@@ -24,6 +24,8 @@ func (e *evaluation) describeWrites() string {
 		return "this is a standby cluster, which accepts no writes"
 	case len(e.Snapshot.Items) == 0:
 		return "it is unknown whether applications can write"
+	case name == "" && (e.clusterState.Config.Pause || e.hasFinding(problemcode.UnmanagedPrimary)):
+		return "it is unknown whether applications can write: the cluster has no leader, but a primary may be running without its agent"
 	case name == "":
 		return "applications cannot write, because the cluster has no leader"
 	case !responds:
@@ -39,7 +41,7 @@ func (e *evaluation) describeWrites() string {
 		return "applications may be unable to connect to the primary, " + name
 	case has(problemcode.DefaultReadOnly, problemcode.DatabaseReadOnly):
 		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
-	case slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Code == problemcode.FailoverImpossible }):
+	case e.hasFinding(problemcode.FailoverImpossible):
 		return "applications can write to " + name + ", but no member could take over if it failed"
 	case slices.ContainsFunc(leader.Probes.Results, feature.ProbeResult.IsLoginTimeout):
 		return "it is unknown whether applications can write, because a login to " + name + " has timed out"

@@ -105,5 +105,5 @@ func TestMembersAreCompared(t *testing.T) {
 	pg1.Kill()
 	require.Equal(t, "pg3", c.AwaitHealthy().Name)
 	pg3.AwaitValue("SELECT count(*) FROM t", "2")
-	require.Contains(t, pg3.Log(), "received the last WAL")
+	require.Contains(t, pg3.Log(), "received WAL from another member")
 }

@@ -38,7 +38,7 @@ func TestLostMachinesAreDiagnosed(t *testing.T) {
 	terminal := g.NewMember("terminal")
 	terminal.Launch("status", "--verbose", "-c", survivor.Config)
 	terminal.Wait()
-	require.Contains(t, terminal.Log(), recovery)
+	require.Contains(t, terminal.Output(), recovery)
 
 	// On another peer port, init cannot notice the old cluster.
 	first.EtcdPeerPort = terminal.EtcdPeerPort

@@ -19,20 +19,20 @@ func TestUnmanagedPrimary(t *testing.T) {
 	c.AwaitHealthy()
 	pg1.Run("pause", "--wait")
 	pg1.Stop()
-	awaitCommandOutput(t, pg2, "CRITICAL no_leader", "check")
+	awaitCommandOutput(t, pg2, "CRITICAL no_leader", "check", "--verbose")
 	pg2.Run("resume", "--wait")
 	pg1.AwaitValue("SELECT pg_is_in_recovery()::text", "false")
 
 	report := checkResult(pg2).Text()
 	require.Contains(t, report, "CRITICAL unmanaged_primary")
 	require.NotContains(t, report, "force a failover")
-	require.NotContains(t, pg2.Run("list"), "accepts no writes")
+	require.NotContains(t, pg2.Run("list"), "cannot write")
 	out, err := pg2.Command("failover", "--candidate", "pg2", "--force")
 	require.Error(t, err, out)
 	require.Contains(t, out, "still stream")
 
 	pg1.Kill()
-	awaitCommandOutput(t, pg2, "force a failover", "check")
+	awaitCommandOutput(t, pg2, "force a failover", "check", "--verbose")
 	pg2.Run("failover", "--candidate", "pg2", "--force")
 	pg2.AwaitValue("SELECT pg_is_in_recovery()::text", "false")
 }

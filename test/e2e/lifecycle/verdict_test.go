@@ -35,7 +35,7 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 		}
 	}
 	awaitVerdict(health.SeverityOK)
-	require.NotContains(t, leader.Run("list"), "pgregent status")
+	require.NotContains(t, leader.Run("list"), "Problem")
 
 	witness.Kill()
 	awaitVerdict(health.SeverityCritical)
@@ -47,7 +47,7 @@ func TestVerdictAfterLossOfWitness(t *testing.T) {
 	})
 	require.Contains(t, out, summary)
 	for _, m := range members {
-		require.Contains(t, m.Run("list"), summary)
+		require.Regexp(t, `\nCRITICAL: .*\n Problem on pg3: .*dcs_voter_unreachable`, m.Run("list"))
 		var o overview.Overview
 		require.NoError(t, json.Unmarshal([]byte(get(m, "/overview")), &o))
 		require.Equal(t, health.SeverityCritical, o.Verdict.Severity)
