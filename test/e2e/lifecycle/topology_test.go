@@ -19,7 +19,7 @@ func TestAnnouncedPrimaryAcceptsWrites(t *testing.T) {
 	w := g.watchTopology()
 	leader := g.awaitAnnouncedPrimary(w)
 	require.True(t, initrig.Await(func() bool {
-		out, _ := leader.Command("check")
+		out, _ := leader.Command("check", "--verbose")
 		return strings.Contains(out, "Proxies:  1 to "+leader.Name)
 	}))
 
