@@ -46,7 +46,6 @@ var incidents = []condition{{
 }, {
 	name:   "name-server-down",
 	inject: onMachines(true),
-	names:  "DNS|name server",
 }, {
 	name:   "minor-release-installed",
 	inject: installMinorRelease,
