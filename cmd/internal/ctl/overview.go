@@ -3,12 +3,14 @@ package ctl
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
 // printListNotes prints what follows the member table of list. It ends with the causes of any trouble, and what to do.
@@ -43,11 +45,15 @@ func (s *session) printListNotes(ctx context.Context, o overview.Overview, err e
 	return nil
 }
 
-// isSurvivalMisleading reports whether the sentence that the cluster survives a failure would stand next to a critical finding,
-// where it would read as an all-clear.
+// isSurvivalMisleading reports whether the sentence that the cluster survives a failure would stand next to a critical finding or
+// one about unlogged tables, where it would read as an all-clear.
 func isSurvivalMisleading(o overview.Overview) bool {
 	v := o.Verdict
-	return v != nil && v.Severity == health.SeverityCritical && v.FailoverPossible != nil && *v.FailoverPossible
+	if v == nil || v.FailoverPossible == nil || !*v.FailoverPossible {
+		return false
+	}
+	return v.Severity == health.SeverityCritical ||
+		slices.ContainsFunc(v.Findings, func(f health.Finding) bool { return f.Code == problemcode.UnloggedTables })
 }
 
 // printMemberWarnings prints what the member table does not show: that the rows of unreachable members may be stale.

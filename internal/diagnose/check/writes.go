@@ -32,6 +32,8 @@ func (e *evaluation) describeWrites() string {
 		return "it is unknown whether applications can write, because the leader, " + name + ", does not respond"
 	case leader.isBeingPromoted():
 		return "applications cannot write until the new leader, " + name + ", has been promoted"
+	case !leader.agentStatus().Writable && !leader.runsAsPrimary() && e.isDCSOutage():
+		return "applications cannot write to " + name + ", which has lost the DCS, and no other leader is known"
 	case !leader.agentStatus().Writable && !leader.runsAsPrimary():
 		return "applications cannot write, because the leader, " + name + ", is not running as the primary"
 	case has(problemcode.CommitsBlocked, problemcode.SyncStandbyIrreplaceable, problemcode.SyncStandbyNamesUnmet, problemcode.CommitFailed):
