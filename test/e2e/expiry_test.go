@@ -36,7 +36,7 @@ func TestSwitchoverWithExpiredReplicationUser(t *testing.T) {
 	awaitListed(`Problem on \S+, \S+, \S+: the password of user "replicator" expired`)
 
 	runPgregent(t, leader, "switchover", "--candidate", candidate.Name, "--force", "--allow-degraded")
-	awaitListed(`\[replication_refused\]`)
+	awaitListed("replication_refused")
 	awaitListed("CRITICAL") // Commits are blocked.
 	assert.Equal(t, 1, strings.Count(listed, "expired at"), listed)
 	assert.NotContains(t, listed, "max_wal_senders")

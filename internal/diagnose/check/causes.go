@@ -100,6 +100,10 @@ var consequenceRules = []consequenceRule{{
 	local:    unusableServerCodes,
 	anywhere: []problem.Code{problemcode.ReplicationRefused, problemcode.ReplicationFailed, problemcode.RewindImpossible},
 }, {
+	causes:     []problem.Code{problemcode.PasswordRejected},
+	anywhere:   []problem.Code{problemcode.CannotJoin},
+	mentioning: "SQLSTATE 28P01",
+}, {
 	causes: []problem.Code{problemcode.SessionRejected, problemcode.LoginFailed},
 	local:  unusableServerCodes,
 }, {
