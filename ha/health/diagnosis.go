@@ -74,7 +74,7 @@ func findingTitle(f Finding) string {
 	return string(f.Code) + " (" + f.Member + ")"
 }
 
-// mergeMembers merges findings that differ only in their member, which their texts may name as a place.
+// mergeMembers merges findings that differ only in their member. "on NAME" in their texts then becomes "on each of them".
 func mergeMembers(findings []Finding) (merged []Finding) {
 	var anonymous []Finding // the elements of merged without their members
 	for _, f := range findings {

@@ -16,12 +16,12 @@ const (
 	probeRepeatTimeout = 10 * time.Second
 	probeMinBackoff    = time.Second
 	probeMaxBackoff    = 30 * time.Second
-	// acceptedProbeBackoff applies if there are only unlogged tables, which an operator may accept for good.
-	acceptedProbeBackoff = 10 * time.Minute
+	// unloggedProbeInterval replaces the backoff while the only failures are unlogged tables, which an operator may keep for good.
+	unloggedProbeInterval = 10 * time.Minute
 )
 
-// probeFunc runs a member's probes outside the host. If failed is not empty, the run repeats an earlier one. It then omits the
-// commit, and the costly probes that have passed.
+// probeFunc runs a member's probes without holding the lock of the sched.Host. failed is empty if an operator has requested the run.
+// Otherwise it holds the failures to test again, and the run omits the test commit and the costly probes that have passed.
 type probeFunc func(ctx context.Context, failed []feature.ProbeResult) []feature.ProbeResult
 
 // hasProbe reports whether one of the results is of one of the kinds.
@@ -60,7 +60,7 @@ func postmasterRunOf(r *api.Report) postmasterRun {
 	return postmasterRun{startedAt: r.Server.PostmasterStart.UnixMicro(), isLeader: r.Cluster.Leader.Name == r.Name}
 }
 
-// memberStates summarizes the members. A probe of another member says nothing once that has restarted or returned.
+// memberStates summarizes the members. When the result changes, earlier probes of other members are out of date.
 func memberStates(r *api.Report) string {
 	states := []string{r.Cluster.Leader.Name}
 	for _, m := range r.Cluster.Members {
@@ -95,9 +95,6 @@ func (m *probeMonitor) retryFailedIfDue(ctx context.Context, probe probeFunc) {
 	ctx, m.cancelRepeat = m.host.WithTimeout(ctx, probeRepeatTimeout)
 	m.backoff = min(2*m.backoff, probeMaxBackoff)
 	failed := m.failed
-	if !slices.ContainsFunc(failed, func(r feature.ProbeResult) bool { return r.Kind != feature.ProbeLogged }) {
-		m.backoff = acceptedProbeBackoff
-	}
 	m.host.Go(func() {
 		m.run(ctx, probe, failed)
 		m.cancelRepeat()
@@ -148,6 +145,9 @@ func (m *probeMonitor) recordFailures(results []feature.ProbeResult, server post
 	m.server = server
 	m.members = members
 	m.dueAt = m.host.Now() + m.backoff
+	if !slices.ContainsFunc(failed, func(r feature.ProbeResult) bool { return r.Kind != feature.ProbeLogged }) {
+		m.dueAt = m.host.Now() + unloggedProbeInterval
+	}
 	m.report.update(m.fillReport)
 }
 

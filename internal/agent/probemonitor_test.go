@@ -67,3 +67,32 @@ func TestFailedProbesAreRepeated(t *testing.T) {
 		require.NotContains(t, changed.FailedProbes, refused)
 	})
 }
+
+// Unlogged tables are probed rarely. A failure that such a run happens to find must not be shown until the next one.
+func TestFailureNextToUnloggedTablesIsRepeatedSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := bare(t, Config{})
+		unlogged := feature.ProbeResult{Kind: feature.ProbeLogged, Target: "shop", Outcome: feature.ProbeFailed}
+		login := feature.ProbeResult{Kind: feature.ProbeLogin, Target: "hr", Outcome: feature.ProbeFailed}
+		results, runs := []feature.ProbeResult{unlogged}, 0
+		probe := func(context.Context, []feature.ProbeResult) []feature.ProbeResult { runs++; return results }
+		repeatAfter := func(wait time.Duration) {
+			<-time.After(wait)
+			n.host.Do(func() { n.probeMonitor.retryFailedIfDue(t.Context(), probe) })
+			synctest.Wait()
+		}
+		n.host.Do(func() { n.probeMonitor.runOnRequest(t.Context(), probe) })
+
+		results = []feature.ProbeResult{unlogged, login}
+		repeatAfter(unloggedProbeInterval)
+		require.Equal(t, results, n.Report().FailedProbes)
+
+		results = []feature.ProbeResult{unlogged}
+		repeatAfter(probeMaxBackoff)
+		require.Equal(t, results, n.Report().FailedProbes)
+
+		runs = 0
+		repeatAfter(probeMaxBackoff)
+		require.Zero(t, runs)
+	})
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// printOtherProblems prints the problems that the members report themselves, and that are not behind the verdict. It falls back on
+// printOtherProblems prints the problems that the members report themselves, and that the verdict does not include. It falls back on
 // the member keys only for members that did not respond: the keys are out of date while a member cannot write to the DCS.
 func (s *session) printOtherProblems(ctx context.Context, o overview.Overview) {
 	members := slices.Clone(o.Members)

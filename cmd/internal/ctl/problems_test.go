@@ -6,9 +6,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
+
+func TestSurvivalIsNotClaimedWithUnloggedTables(t *testing.T) {
+	for code, isMisleading := range map[problem.Code]bool{problemcode.UnloggedTables: true, problemcode.NoBackups: false} {
+		var o overview.Overview
+		o.SetVerdict(api.Verdict{Severity: health.SeverityWarning, FailoverPossible: new(true), Findings: []health.Finding{{Code: code}}})
+		require.Equal(t, isMisleading, isSurvivalMisleading(o), code)
+	}
+}
 
 // During a cutover, replicas are not expected to stream. Their other problems are still printed.
 func TestProblemsDuringCutover(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// maxAbsentMembers limits the list of seen members where members get a new name at every start. The key is written with a renewal, which
+// maxAbsentMembers keeps the key small in a cluster whose members get a new name at every start. It is written with a renewal, which
 // the DCS must not reject for its size.
 const maxAbsentMembers = 100
 

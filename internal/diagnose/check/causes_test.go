@@ -55,6 +55,12 @@ func TestCauses(t *testing.T) {
 			fail(f.pg2, errRefused)
 			fail(f.pg3, errRefused)
 		}, "member_unreachable (pg2, pg3)", "applications can write to pg1"},
+		{"a fenced leader cannot tell whether the majority has elected another", func(f *fixture) {
+			f.loseDCS()
+			f.pg1.Status.InRecovery, f.pg1.Status.Pgregent.Writable, f.pg1.Status.Pgregent.LeaseLeft = true, false, 0
+			fail(f.pg2, errRefused)
+			fail(f.pg3, errRefused)
+		}, "member_unreachable (pg2, pg3)", "no other leader is known"},
 		{"one machine does not explain a DCS outage", func(f *fixture) {
 			f.loseDCS()
 			fail(f.pg3, errRefused)

@@ -117,7 +117,7 @@ func (e *evaluation) hasFinding(code problem.Code) bool {
 }
 
 // ifGoneRemedy returns the end of the remedy for a machine that is down. Without a leader or a DCS, the machine cannot be removed,
-// and the way on can lose commits. That is therefore left to the finding about the outage.
+// and continuing without it can lose commits. The remedy then refers to the finding about the outage, which states the conditions.
 func (e *evaluation) ifGoneRemedy(name string) string {
 	if e.clusterState.Leader.Name == "" || e.isDCSOutage() {
 		return "; if it is gone for good, see `pgregent status --verbose`, and do not promote PostgreSQL by hand"

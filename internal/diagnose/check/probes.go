@@ -19,7 +19,7 @@ type failedProbeGroup struct {
 	members, targets    []string
 }
 
-// onThisMember stands for the place in the remedy of a group.
+// onThisMember replaces "on NAME" in a remedy while failures are grouped, so that the same failure on several members is one group.
 const onThisMember = "on this member"
 
 // checkProbes reports the probes that did not pass. It runs after the other rules, whose findings may name the cause.

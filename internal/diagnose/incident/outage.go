@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 )
 
-// outageAfter describes the time after a term that no recorded term has followed yet.
+// outageAfter describes the ongoing outage: the last recorded primary has stopped, and no successor has been recorded.
 func (h *history) outageAfter(last term) Outage {
 	o := h.newOutage(last, h.now)
 	o.Kind, o.Loss = KindVacancy, Loss{Text: "unknown until writes resume"}

@@ -17,7 +17,8 @@ type VerifyOptions struct {
 	// CheckpointOnly requests a checkpoint or restartpoint instead of a verification. Do that on the primary and then on
 	// the standbys, so that the next verification covers all changes until now.
 	CheckpointOnly bool
-	// Scheduled is set if nobody receives the result. Observe then reports verifications that are repeatedly incomplete.
+	// Scheduled marks a periodic verification, whose result no operator is waiting for. If two in a row are incomplete, the
+	// server's status therefore reports the problem verification_incomplete.
 	Scheduled bool
 }
 

@@ -16,7 +16,7 @@ const KeySeenMembers = "seen_members"
 // SeenMembers lists, by name, the members that have had a key and have not been removed.
 type SeenMembers map[string]SeenMember
 
-// SeenMember is one member of a SeenMembers.
+// SeenMember is an entry of SeenMembers.
 type SeenMember struct {
 	// DownSince is when a leader first found the member's key missing. It is zero while the key exists.
 	DownSince time.Time `json:"down_since,omitzero"`

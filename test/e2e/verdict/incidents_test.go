@@ -14,7 +14,7 @@ import (
 )
 
 // incidents holds situations that earlier versions have misreported or overlooked. Each begins with a testbed without members.
-// One without names must be harmless, or be repaired by pgregent.
+// If the field names is empty, pgregent must tolerate or repair the incident, and every output must say OK.
 var incidents = []condition{{
 	name:   "superuser-password-changed",
 	inject: steps(build(), sql(leader, "ALTER ROLE postgres PASSWORD 'changed by hand'")),
