@@ -156,15 +156,14 @@ func (c *serviceRegisteringStore) queueCatalogUpdate(value []byte) {
 func (c *serviceRegisteringStore) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
-	restore := time.NewTicker(catalogCheckInterval)
-	defer restore.Stop()
+	restore := time.Tick(catalogCheckInterval)
 	for timeout := catalogTimeout; timeout != catalogCloseTimeout; {
 		select {
 		case <-ctx.Done():
 			timeout = catalogCloseTimeout
 		case <-c.wake:
 		case <-retry:
-		case <-restore.C:
+		case <-restore:
 			c.reregisterIfMissing(ctx)
 		}
 		if v := c.pendingEntry.Load(); v != nil && c.writeCatalogEntry(context.WithoutCancel(ctx), *v, timeout) == nil {

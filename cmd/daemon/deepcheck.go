@@ -18,15 +18,14 @@ const (
 // runPeriodicDeepChecks verifies the member's data whenever its last verdict is older than deep_check_interval, until
 // ctx ends. It requests no checkpoint. The next verification covers the changes since the last regular one.
 func (d *daemon) runPeriodicDeepChecks(ctx context.Context, node *ha.Node) {
-	tick := time.NewTicker(deepCheckPollInterval)
-	defer tick.Stop()
+	tick := time.Tick(deepCheckPollInterval)
 	verifier := feature.Of(d.postgres.Capabilities()).Verify
 	var attemptedAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 		report := nodeaccess.Agent(node).Report()
 		interval := report.Cluster.Config.DeepCheckInterval

@@ -113,8 +113,7 @@ func (r *Registrar) remove(ctx context.Context, v Service) error {
 	id := v.Scope + "/" + v.Member
 	err := r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
 		err := agent.ServiceDeregisterOpts(id, new(api.QueryOptions).WithContext(ctx))
-		var serverErr api.StatusError
-		if errors.As(err, &serverErr) && strings.Contains(serverErr.Body, "Unknown service") {
+		if serverErr, ok := errors.AsType[api.StatusError](err); ok && strings.Contains(serverErr.Body, "Unknown service") {
 			err = nil
 		}
 		return err

@@ -59,12 +59,10 @@ func acquireWriteSlot(ctx context.Context, txnSlot chan struct{}) (leave func())
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)/4)
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
 	select {
 	case txnSlot <- struct{}{}:
 		return func() { <-txnSlot }
-	case <-timer.C:
+	case <-time.After(wait):
 	case <-ctx.Done():
 	}
 	return func() {}

@@ -323,12 +323,10 @@ func request[R any](ctx context.Context, l *zkClient, f func(*zk.Conn) (R, error
 	case <-ctx.Done():
 		if isCanceled(ctx) {
 			go func() {
-				timer := time.NewTimer(maxAttemptTimeout)
-				defer timer.Stop()
 				select {
 				case <-replies:
 				case <-l.ctx.Done():
-				case <-timer.C:
+				case <-time.After(maxAttemptTimeout):
 					l.dropConnection(w)
 				}
 			}()

@@ -254,14 +254,12 @@ func (l *zkClient) closeWithReason(reason error, timeout time.Duration) (confirm
 		return false
 	}
 	go l.zk.Close() // takes at most a second, or less once the client stops
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case <-l.closeConfirmed:
 		return true
 	case <-w.closed:
 	case <-l.ctx.Done():
-	case <-timer.C:
+	case <-time.After(timeout):
 	}
 	select {
 	case <-l.closeConfirmed:

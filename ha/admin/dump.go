@@ -32,7 +32,7 @@ func (c *Client) DumpTables(ctx context.Context, o DumpOptions) (io.ReadCloser, 
 		return nil, err
 	}
 	dump, err := c.rest.OpenDump(ctx, m.APIURL, api.DumpRequest{ID: o.Copy, Database: o.Database, Tables: o.Tables})
-	if refusal := (*rest.ResponseError)(nil); errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*rest.ResponseError](err); ok {
 		return nil, response{member: m.Name, code: refusal.Code, text: refusal.Text}.err()
 	}
 	if err != nil {

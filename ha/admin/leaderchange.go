@@ -158,8 +158,7 @@ func (c *Client) writeFailoverKey(ctx context.Context, f cluster.Failover, versi
 func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, request leaderChangeRequest, wait time.Duration) (LeaderChange, error) {
 	previous := before.Leader.Name
 	deadline := time.Now().Add(wait)
-	tick := time.NewTicker(outcomePollInterval)
-	defer tick.Stop()
+	tick := time.Tick(outcomePollInterval)
 	preparation := preparationReporter{progress: request.progress}
 	for {
 		readAt := time.Now()
@@ -194,7 +193,7 @@ func (c *Client) awaitLeaderChange(ctx context.Context, before ops.State, reques
 			return LeaderChange{}, c.withdrawLeaderChange(ctx, s, request, previous)
 		}
 		select {
-		case <-tick.C:
+		case <-tick:
 		case <-ctx.Done():
 			return LeaderChange{}, newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
 		}

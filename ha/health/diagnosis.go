@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -21,10 +22,7 @@ type Diagnosis struct {
 // Diagnose reduces findings to their causes. If the findings are sorted by descending severity, so is the result.
 func Diagnose(findings []Finding) (all []Diagnosis) {
 	for _, f := range mergeMembers(findings) {
-		code := f.Code
-		if f.CausedBy != "" {
-			code = f.CausedBy
-		}
+		code := cmp.Or(f.CausedBy, f.Code)
 		// A note does not share the diagnosis of an alarm with the same code.
 		isSame := func(d Diagnosis) bool {
 			return d.Code == code && (d.Severity == SeverityOK) == (f.Severity == SeverityOK)

@@ -144,7 +144,7 @@ func (t *tasks) collectFinishedTask(observation uint64) *task {
 			// A standby that does not start in time counts as a permanent failure, so that another member takes over if
 			// it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
-		if start := (*postgres.StartError)(nil); errors.As(err, &start) {
+		if start, ok := errors.AsType[*postgres.StartError](err); ok {
 			next.Permanent, next.Damaged = true, start.Damaged
 		}
 	}

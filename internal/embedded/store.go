@@ -38,15 +38,14 @@ func storeConfig(c Config, endpoints []string, log *slog.Logger) etcd.Config {
 //
 // After a change of Config.CACert, it replaces the store's clients, which would keep trusting the previous CAs.
 func KeepEndpointsUpdated(ctx context.Context, c Config, store *etcd.Store, log *slog.Logger) {
-	tick := time.NewTicker(followInterval)
-	defer tick.Stop()
+	tick := time.Tick(followInterval)
 	var lastChange time.Time
 	trusted, _ := os.ReadFile(c.CACert)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 		known, _ := KnownMembers(c)
 		if len(known) == 0 {

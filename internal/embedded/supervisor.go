@@ -170,15 +170,14 @@ func (s *Supervisor) superviseUntilExit(ctx context.Context) error {
 		}
 	}
 	defer p.Close()
-	tick := time.NewTicker(superviseInterval)
-	defer tick.Stop()
+	tick := time.Tick(superviseInterval)
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-p.exited:
 			return errors.New(lastFatalLogEntry(s.config, logStart))
-		case <-tick.C:
+		case <-tick:
 			if logSize(s.config) < logStart { // It was rotated.
 				logStart = 0
 			}

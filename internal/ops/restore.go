@@ -180,8 +180,7 @@ const restorePollInterval = 100 * time.Millisecond
 // AwaitRestore waits until the restore in place with the given ID is done, reached returns true, or ctx is done. It calls
 // progress for each new step, and outlasts a DCS outage, as the members do.
 func AwaitRestore(ctx context.Context, c Cluster, id string, progress func(step string), reached func(cluster.Cluster) bool) (State, error) {
-	tick := time.NewTicker(restorePollInterval)
-	defer tick.Stop()
+	tick := time.Tick(restorePollInterval)
 	var reported string
 	var reportedState cluster.OperationState
 	var reportedAt time.Time
@@ -209,7 +208,7 @@ func AwaitRestore(ctx context.Context, c Cluster, id string, progress func(step 
 		case <-ctx.Done():
 			return State{}, &api.Refusal{Err: errors.Join(api.ErrOutcomeUnknown, ctx.Err()),
 				Text: "stopped waiting; the members continue, and `pgregent list` shows their progress: " + ctx.Err().Error()}
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

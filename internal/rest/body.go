@@ -80,8 +80,7 @@ func parseObject(b []byte) (map[string]any, error) {
 
 // simplifyJSONError reduces a parser error to its cause and offset.
 func simplifyJSONError(err error) error {
-	var s *json.SyntaxError
-	if errors.As(err, &s) {
+	if s, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("%s, at byte %d", s.Error(), s.Offset)
 	}
 	return errors.New("unexpected end of input")

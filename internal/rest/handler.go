@@ -130,9 +130,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if h["Server"] = x.settings.serverHeader; x.settings.serverHeader == nil {
 		h["Server"] = []string{"pgregent/" + x.report.Version}
 	}
-	for k, v := range x.settings.extraHeaders {
-		h[k] = v
-	}
+	maps.Copy(h, x.settings.extraHeaders)
 	if id := req.Header.Get("X-Request-Id"); len(id) <= 128 && requestIDPattern.MatchString(id) {
 		x.requestID = id
 		h["X-Request-Id"] = []string{x.requestID}

@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 
@@ -51,9 +52,6 @@ func (x *exchange) checkConfigPrivileges(old, next map[string]any, changes []con
 
 // describeCaller describes the caller for the record of a configuration change or an operation.
 func (x *exchange) describeCaller() string {
-	user := "anonymous"
-	if x.caller.name != "" {
-		user = x.caller.name
-	}
+	user := cmp.Or(x.caller.name, "anonymous")
 	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.requestID)
 }

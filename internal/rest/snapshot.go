@@ -98,8 +98,7 @@ func withoutAuthor(value []byte) []byte {
 // redactNonce hides the holder's nonce in a lease record.
 func redactNonce(record []byte) []byte {
 	r, err := lease.ParseRecord(record)
-	var unsupported *versioned.UnsupportedError
-	if errors.As(err, &unsupported) { // Any field of another format may hold the nonce.
+	if unsupported, ok := errors.AsType[*versioned.UnsupportedError](err); ok { // Any field of another format may hold the nonce.
 		return []byte(`{"format":` + cmp.Or(unsupported.Found, "0") + `}`)
 	}
 	if err != nil || r.Nonce == "" {

@@ -171,9 +171,7 @@ func (a *API) streamUIEvents(x *exchange) *textResponse {
 		return &textResponse{http.StatusServiceUnavailable, "too many status page viewers; open the page of another member"}
 	}
 	c := x.beginEventStream()
-	tick, lifetime := time.NewTicker(uiPollInterval), time.NewTimer(uiStreamMaxLifetime)
-	defer tick.Stop()
-	defer lifetime.Stop()
+	tick, lifetime := time.Tick(uiPollInterval), time.After(uiStreamMaxLifetime)
 	seen, lastID := uiSnapshot{}, x.req.Header.Get("Last-Event-ID")
 	for a.settings.Load() == x.settings { // after a reconfiguration the viewer must authenticate again
 		v := a.uiStreams.currentSnapshot(x.req.Context(), a.node)
@@ -190,8 +188,8 @@ func (a *API) streamUIEvents(x *exchange) *textResponse {
 			seen.createdAt, seen.fingerprint = v.createdAt, v.fingerprint
 		}
 		select {
-		case <-tick.C:
-		case <-lifetime.C:
+		case <-tick:
+		case <-lifetime:
 			return nil
 		case <-x.req.Context().Done():
 			return nil

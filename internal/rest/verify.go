@@ -60,13 +60,12 @@ func (a *API) postVerify(x *exchange) *textResponse {
 func (a *API) awaitVerificationPublished(ctx context.Context, damaged bool) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.node.Report().TTL, responseTimeout))
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
+	tick := time.Tick(50 * time.Millisecond)
 	for ctx.Err() == nil {
 		if reported := problem.Find(a.node.Report().ProblemDetails, problemcode.DataDamaged).Code != ""; reported == damaged {
 			return
 		}
-		<-tick.C
+		<-tick
 	}
 }
 

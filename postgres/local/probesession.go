@@ -86,8 +86,7 @@ func (s *Server) explainSessionError(ctx context.Context, err error, before pgpr
 		return feature.SessionResult{Outcome: feature.SessionFailed, Cause: err.Error(),
 			Remedy: "install the library that PostgreSQL's log names, or remove it from the setting"}
 	}
-	var server *pgconn.PgError
-	if errors.As(err, &server) {
+	if server, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return s.explainServerError(ctx, err, server)
 	}
 	if result, isAtFault := s.examinePostmaster(ctx, before); isAtFault {

@@ -319,7 +319,7 @@ func (a *app) runEditor(ctx context.Context, target configTarget, name string,
 	cmd := exec.CommandContext(ctx, "sh", "-c", program+` "$1"`, program, f.Name())
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = a.In, a.Out, a.Err, a.Environ
 	if err := cmd.Run(); err != nil {
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() > 0 {
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {
 			return "", nil, fmt.Errorf("Editor exited with return code %d", exit.ExitCode())
 		}
 		return "", nil, fmt.Errorf("editor %q failed: %w", program, err)

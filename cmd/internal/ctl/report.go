@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,9 +50,7 @@ func (a *app) supportBundleCommand() *cobra.Command {
 
 func (a *app) writeBundle(output string, in bundle.Input) error {
 	dir := "pgregent-report-" + in.Diagnostics.Check.At.UTC().Format("20060102T150405Z")
-	if output == "" {
-		output = dir + ".tar.gz"
-	}
+	output = cmp.Or(output, dir+".tar.gz")
 	f, err := os.OpenFile(output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot create the bundle: %w; choose another file with --output", err)

@@ -123,7 +123,7 @@ func checkSoleRestoreAction(action string, c *cobra.Command) error {
 
 // withoutHTTPStatus replaces a member's refusal by its message.
 func withoutHTTPStatus(err error) error {
-	if refusal := (*admin.ResponseError)(nil); errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*admin.ResponseError](err); ok {
 		return fmt.Errorf("%s refused the request: %s", refusal.Member, refusal.Message)
 	}
 	return err

@@ -34,14 +34,13 @@ func (c *cluster) runInteractive(ctx context.Context) error {
 		}
 	}()
 	message, last := "the cluster is ready", time.Now()
-	tick := time.NewTicker(200 * time.Millisecond)
-	defer tick.Stop()
+	tick := time.Tick(200 * time.Millisecond)
 	for {
 		c.draw(ctx, message, last)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick:
 		case k, ok := <-keys:
 			if !ok || k == 'q' || k == 3 { // Ctrl-C arrives as a key in raw mode
 				return nil

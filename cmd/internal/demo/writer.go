@@ -77,10 +77,9 @@ func (w *writer) query(ctx context.Context, sql string) ([][][]byte, error) {
 
 func (w *writer) run(ctx context.Context) {
 	var conn *pgconn.PgConn
-	pace := time.NewTicker(5 * time.Millisecond)
-	defer pace.Stop()
+	pace := time.Tick(5 * time.Millisecond)
 	for id := 1; ctx.Err() == nil; id++ {
-		<-pace.C
+		<-pace
 		call, cancel := context.WithTimeout(ctx, 2*time.Second)
 		var err error
 		if conn == nil {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,9 +67,7 @@ func (m *machine) configureRestoredMember(ctx context.Context, o InitOptions, se
 	if err := m.runStep(ctx, o.Restore.Location, plan); err != nil {
 		return fmt.Errorf("--restore: %w", err)
 	}
-	if o.Cluster == "" {
-		o.Cluster = plan.Manifest.Scope
-	}
+	o.Cluster = cmp.Or(o.Cluster, plan.Manifest.Scope)
 	cl, err := newCluster(o)
 	if err != nil {
 		return err

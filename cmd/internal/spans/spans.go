@@ -44,8 +44,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 			attribute.String("service.name", "pgregent"), attribute.String("service.version", r.Version),
 			attribute.String("service.instance.id", r.Name), attribute.String("service.namespace", r.Scope))))
 	tracer := provider.Tracer("github.com/pgregent/pgregent")
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+	tick := time.Tick(time.Second)
 	var last time.Time
 	for {
 		select {
@@ -57,7 +56,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 				log.Warn("failed to export the remaining OpenTelemetry spans", "error", err)
 			}
 			return nil
-		case <-tick.C:
+		case <-tick:
 			last = emitSpans(tracer, report().Transitions, last)
 		}
 	}

@@ -119,11 +119,9 @@ func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy
 
 // Sleep waits for d or until ctx is done.
 func Sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-	case <-timer.C:
+	case <-time.After(d):
 	}
 }
 

@@ -2,6 +2,7 @@ package component
 
 import (
 	"log/slog"
+	"maps"
 	"strings"
 	"time"
 )
@@ -29,11 +30,7 @@ type LogLimiter struct{ lastLoggedAt map[string]time.Duration }
 
 // Level returns the level at which to log a message now.
 func (r *LogLimiter) Level(sentence string, now time.Duration) slog.Level {
-	for s, at := range r.lastLoggedAt {
-		if now-at >= LogRepeatInterval {
-			delete(r.lastLoggedAt, s)
-		}
-	}
+	maps.DeleteFunc(r.lastLoggedAt, func(_ string, at time.Duration) bool { return now-at >= LogRepeatInterval })
 	if _, ok := r.lastLoggedAt[sentence]; ok {
 		return slog.LevelDebug
 	}

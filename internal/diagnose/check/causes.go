@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -186,10 +187,7 @@ func (e *evaluation) markConsequences(findings []Finding) {
 
 // mark attributes the unexplained consequences of a cause to it or, if it is a consequence itself, to its own cause.
 func (r consequenceRule) mark(cause Finding, findings []Finding) {
-	root := cause.Code
-	if cause.CausedBy != "" {
-		root = cause.CausedBy
-	}
+	root := cmp.Or(cause.CausedBy, cause.Code)
 	for i := range findings {
 		f := &findings[i]
 		isLocal := f.Member == cause.Member && (r.explainsMember || slices.Contains(r.local, f.Code))

@@ -152,8 +152,7 @@ func tryServers(ctx context.Context, servers []string, f func(server string) err
 		var errs []error
 		for _, server := range servers {
 			err := f(server)
-			var refused *RefusedError
-			if err == nil || errors.As(err, &refused) {
+			if _, refused := errors.AsType[*RefusedError](err); err == nil || refused {
 				return err
 			}
 			errs = append(errs, fmt.Errorf("  %s: %w", server, err))

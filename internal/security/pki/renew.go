@@ -109,8 +109,7 @@ func (r *Renewer) renew(ctx context.Context, id Identity) error {
 // one that Run found at its start or last reloaded, it calls reload, which must put the files into effect.
 func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 	// Polling follows the wall clock through suspensions and corrections, which a timer for the due date would not.
-	tick := time.NewTicker(min(r.lifetime/30, time.Minute))
-	defer tick.Stop()
+	tick := time.Tick(min(r.lifetime/30, time.Minute))
 	loaded, _ := r.dir.LoadCertificate() // if it is unreadable, RenewIfDue reports that
 	for {
 		if err := r.RenewIfDue(ctx); err != nil && ctx.Err() == nil {
@@ -128,7 +127,7 @@ func (r *Renewer) Run(ctx context.Context, reload func(context.Context) error) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		case <-r.wake:
 		}
 	}

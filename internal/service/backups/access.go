@@ -77,8 +77,7 @@ func (a access) Flush(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("switch to a new WAL segment: %w", err)
 	}
-	tick := time.NewTicker(reportInterval)
-	defer tick.Stop()
+	tick := time.Tick(reportInterval)
 	for {
 		switch r := a.Member.Report(); {
 		case r.Server.Timeline == mark.Timeline && r.Server.Archived >= mark.LSN:
@@ -89,7 +88,7 @@ func (a access) Flush(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait until the WAL up to %v is archived: %w; `pgregent check` shows the cause", mark.LSN, ctx.Err())
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

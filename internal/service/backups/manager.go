@@ -143,8 +143,7 @@ func (m *Manager) lead(ctx context.Context, t term) {
 
 // awaitEnd waits until a term is over or ctx is done, and returns the reason.
 func (m *Manager) awaitEnd(ctx context.Context, t term) error {
-	tick := time.NewTicker(reportInterval)
-	defer tick.Stop()
+	tick := time.Tick(reportInterval)
 	for ctx.Err() == nil {
 		settings, changed := m.Settings.Current()
 		if why := t.whyOver(m.Member.Report(), settings); why != nil {
@@ -153,7 +152,7 @@ func (m *Manager) awaitEnd(ctx context.Context, t term) error {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 	return errMemberStopping

@@ -248,8 +248,7 @@ func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, 
 func (s *scheduler) run(ctx context.Context) {
 	defer close(s.stopped)
 	defer s.close(ctx)
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+	tick := time.Tick(time.Second)
 	for ctx.Err() == nil {
 		s.trackArchiver()
 		if s.isObservationDue() {
@@ -267,7 +266,7 @@ func (s *scheduler) run(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-tick.C:
+		case <-tick:
 		case r := <-s.refreshes:
 			if r.retry {
 				s.forgetFailures()

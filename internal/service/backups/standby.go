@@ -114,13 +114,12 @@ func (m *Manager) runFileServer(ctx context.Context, tool backup.StandbyServer, 
 			close(s.ready)
 		})
 	})
-	tick := time.NewTicker(reportInterval)
-	defer tick.Stop()
+	tick := time.Tick(reportInterval)
 	for renewedAt := time.Now(); ctx.Err() == nil && time.Since(renewedAt) < sourceIdleTimeout && m.mayServeBackup(); {
 		select {
 		case <-s.renewed:
 			renewedAt = time.Now()
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 	cancel()

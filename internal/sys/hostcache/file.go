@@ -93,14 +93,13 @@ func Prefetch(ctx context.Context, servers func() []string) {
 
 // poll calls f at once, and then every pollInterval until ctx is done.
 func poll(ctx context.Context, f func()) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+	tick := time.Tick(pollInterval)
 	for {
 		f()
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

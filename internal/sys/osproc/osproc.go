@@ -35,10 +35,8 @@ func RestoreName() { _ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os
 
 // Sleep sleeps for d. If ctx ends first, it returns the cause.
 func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -99,12 +99,10 @@ func callAndAbandonIfHung[R any](ctx context.Context, do func(context.Context) (
 		return p.r, p.err
 	case <-ctx.Done():
 	}
-	wait := time.NewTimer(abandonGrace)
-	defer wait.Stop()
 	select {
 	case p := <-replies:
 		return p.r, p.err
-	case <-wait.C:
+	case <-time.After(abandonGrace):
 	}
 	if done.CompareAndSwap(false, true) {
 		var none R

@@ -98,8 +98,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 	failed := make(chan error, 1)
 	go func() { failed <- m.serve(ctx, finishStart) }()
 	clientPort, _ := strconv.Atoi(settings.ListenClientUrls[0].Port())
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
+	tick := time.Tick(time.Second)
 	for {
 		select {
 		case <-ctx.Done():
@@ -114,7 +113,7 @@ func run(ctx context.Context, c embedded.Config, log *zap.Logger) error {
 			}
 		case <-e.Server.StoppingNotify(): // e.Err stays silent when the member is removed
 			return m.diagnoseUnexpectedStop()
-		case <-tick.C:
+		case <-tick:
 			setPeerTimeouts(clientPort)
 			// etcd would continue on the deleted files, and acknowledge writes that a restart loses.
 			if !embedded.HasData(c) || !embedded.IsCurrentLockFile(c, lock) {

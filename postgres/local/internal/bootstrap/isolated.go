@@ -97,13 +97,12 @@ func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 
 // stopAfterRecovery requests a fast shutdown as soon as recovery has finished.
 func (b *Bootstrapper) stopAfterRecovery(ended <-chan struct{}) {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
+	tick := time.Tick(50 * time.Millisecond)
 	for {
 		select {
 		case <-ended:
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 		p, err := pgproc.ReadPIDFile(b.dir.Path)
 		if err == nil && p.Status == "ready" && pgproc.IsPostmaster(p.PID, b.dir.Path) {

@@ -64,20 +64,18 @@ func (l layout) fileSystems() (dirs []string) {
 // watch returns when the lifetime of a copy has ended. It ends it if a file system is about to fill up, and keeps the
 // configuration of the server current.
 func (c *Copier) watch(in *instance) {
-	checks, reloads := time.NewTicker(spaceCheckInterval), time.NewTicker(reloadInterval)
-	defer checks.Stop()
-	defer reloads.Stop()
+	checks, reloads := time.Tick(spaceCheckInterval), time.Tick(reloadInterval)
 	for {
 		select {
 		case <-in.lifetime.Done():
 			return
-		case <-checks.C:
+		case <-checks:
 			// A detached copy does not grow, and may be halfway into the data directory.
 			if err := in.checkReserve(); err != nil && !in.isDetached.Load() {
 				c.Log.Warn("removing a restored copy to protect the member", "path", in.dir, "reason", err)
 				in.end(err)
 			}
-		case <-reloads.C:
+		case <-reloads:
 			c.reloadIfIdle(in)
 		}
 	}

@@ -109,8 +109,7 @@ func (c *Copier) runAmcheck(ctx context.Context, s *server) (findings []string, 
 	report := amcheckReport{}
 	_, err = c.Programs.Run(ctx, programs.Invocation{Program: s.programs.program("pg_amcheck"), Args: []string{"--all"},
 		Env: s.clientEnv(s.database), Stdout: &report, LowPriority: true})
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == amcheckFoundProblems && len(report) > 0 {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == amcheckFoundProblems && len(report) > 0 {
 		return report.findings(), nil
 	}
 	return nil, err

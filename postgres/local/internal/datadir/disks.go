@@ -1,6 +1,8 @@
 package datadir
 
 import (
+	"cmp"
+
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -16,9 +18,7 @@ const promotionInodes = 2
 // Disks inspects the file systems of the data directory and, if separate, of the WAL. Tablespaces are ignored: a full
 // one fails individual statements but does not stop the server.
 func (d *Dir) Disks(segment uint64) []postgres.Disk {
-	if segment == 0 {
-		segment = 16 << 20
-	}
+	segment = cmp.Or(segment, 16<<20)
 	dir := fsutil.NearestExistingDir(d.Path) // a clone would be created there
 	data, ok := diskOf("data", dir)
 	if !ok {

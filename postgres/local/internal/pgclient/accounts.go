@@ -2,7 +2,6 @@ package pgclient
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -176,8 +175,7 @@ func (cl *Client) SetAccounts(ctx context.Context, next Accounts) (warnings []st
 		return nil, nil
 	}
 	for w, err := range cl.verifyLogins(ctx) {
-		var pgErr *pgconn.PgError
-		if errors.As(err, &pgErr) && before[w].current.Username != next.credentialsOf(w).Username {
+		if pgsql.SQLState(err) != "" && before[w].current.Username != next.credentialsOf(w).Username {
 			cl.accounts.mu.Lock()
 			cl.accounts.list = before
 			cl.accounts.mu.Unlock()

@@ -222,8 +222,7 @@ var ErrStopping = errors.New("the server is shutting down")
 
 // ClassifyError wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
 func (cl *Client) ClassifyError(err error) error {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		text := strings.ToLower(pgErr.Message)
 		if pgErr.Code == "57P03" && !strings.Contains(text, "shutting down") {
 			return fmt.Errorf("%w: %s", postgres.ErrStarting, pgErr.Message)

@@ -112,8 +112,7 @@ func QueryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string,
 
 // SQLState returns the SQLSTATE of an error that the server has sent, and "" for any other.
 func SQLState(err error) string {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pgErr.Code
 	}
 	return ""

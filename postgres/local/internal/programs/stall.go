@@ -17,14 +17,13 @@ func CancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 	if timeout <= 0 {
 		return
 	}
-	tick := time.NewTicker(timeout / 10)
-	defer tick.Stop()
+	tick := time.Tick(timeout / 10)
 	last, ok := pgproc.ProcessGroupIOBytes(group)
 	for at := time.Now(); ok; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
 		var now uint64
 		now, ok = pgproc.ProcessGroupIOBytes(group)
