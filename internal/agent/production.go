@@ -92,8 +92,7 @@ func (m *machine) OpenGuard(ctx context.Context) (guardapi.Client, error) {
 	if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w; its parent directory must exist and be writable by the agent's user", err)
 	}
-	g, err := guardclient.Open(ctx, guardclient.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
-		Log: m.cfg.Log})
+	g, err := guardclient.Open(ctx, guardclient.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options})
 	if err != nil {
 		return nil, err
 	}

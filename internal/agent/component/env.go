@@ -11,11 +11,10 @@ import (
 
 // Identity describes the local member. It never changes.
 type Identity struct {
-	Name    string
-	Scope   string
-	Site    string
-	APIURL  string
-	ConnURL string
+	Name   string
+	Scope  string
+	Site   string
+	APIURL string
 	// Instance uniquely identifies this run of the agent.
 	Instance string
 }

@@ -58,15 +58,9 @@ type PlannedChange struct {
 
 // Plan describes what a configuration change would do on one member.
 type Plan struct {
-	Changes []PlannedChange `json:"changes"` // sorted by name, parameters first
-	// NeedsReload reports whether PostgreSQL would reload its configuration, and NeedsRestart whether it would need a
-	// restart.
-	NeedsReload  bool `json:"needs_reload"`
-	NeedsRestart bool `json:"needs_restart"`
-	// InvalidValues lists the invalid values for which the whole change would be rejected.
-	InvalidValues []string `json:"invalid_values,omitempty"`
+	Changes []PlannedChange // sorted by name, parameters first
 	// Warnings lists clamped values, unknown names and unsupported settings in the new configuration.
-	Warnings []string `json:"warnings,omitempty"`
+	Warnings []string
 }
 
 // PlanChange is a dry run of changing the config key from old to new on one member. local holds the member's local
@@ -76,9 +70,6 @@ type Plan struct {
 // passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
 func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
 	var p Plan
-	for _, f := range dynconfig.ValidateChange(old, new) {
-		p.InvalidValues = append(p.InvalidValues, f.Text)
-	}
 	old = dynconfig.ReplaceInvalidValues(old, nil)
 	new = dynconfig.ReplaceInvalidValues(new, old)
 	before, after := dynconfig.Parse(old), dynconfig.Parse(new)
@@ -90,10 +81,6 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	p.addFlagChange("postgresql.automatic_parameters", HasAutomaticParameters(before.PostgreSQL), HasAutomaticParameters(after.PostgreSQL))
 	p.addOverriddenParameters(local, before, after)
 	p.addAgentSettingChanges(old, new)
-	for _, c := range p.Changes {
-		p.NeedsReload = p.NeedsReload || c.Effect == EffectReload || c.Effect == EffectRestart
-		p.NeedsRestart = p.NeedsRestart || c.Effect == EffectRestart
-	}
 	return p
 }
 

@@ -88,19 +88,15 @@ func TestPlanChange(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := pgsettings.PlanChange(c.local, c.old, c.new, c.role, c.server)
-			got, reload, restart := map[string]pgsettings.Effect{}, false, false
+			got := map[string]pgsettings.Effect{}
 			for _, ch := range p.Changes {
 				require.NotContains(t, got, ch.Name)
 				got[ch.Name] = ch.Effect
-				reload = reload || ch.Effect == pgsettings.EffectReload || ch.Effect == pgsettings.EffectRestart
-				restart = restart || ch.Effect == pgsettings.EffectRestart
 			}
 			require.Equal(t, c.want, got)
-			require.Equal(t, [2]bool{reload, restart}, [2]bool{p.NeedsReload, p.NeedsRestart})
 		})
 	}
 	p := pgsettings.PlanChange(local, nil, map[string]any{"citus": map[string]any{"group": 0}, "ttl": "x"}, "primary", nil)
 	require.Len(t, p.Warnings, 1)
-	require.Equal(t, []string{`ttl is "x", expected a whole number of seconds without a unit`}, p.InvalidValues)
 	require.Len(t, p.Changes, 1, "what is refused changes nothing")
 }

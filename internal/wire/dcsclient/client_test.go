@@ -215,8 +215,7 @@ func TestClientStats(t *testing.T) {
 		}
 	}
 	l := s.Latency
-	if countCalls(l) != 5 || l.Sum != 15*time.Millisecond || l.Max != 3*time.Millisecond ||
-		len(l.Counts) != len(l.Bounds)+1 {
+	if countCalls(l) != 5 || l.Sum != 15*time.Millisecond || len(l.Counts) != len(l.Bounds)+1 {
 		t.Errorf("latency: %+v", l)
 	}
 	for i, bound := range l.Bounds {

@@ -63,8 +63,6 @@ type Latency struct {
 	Counts []uint64
 	// Sum is the total duration of all calls.
 	Sum time.Duration
-	// Max is the duration of the longest call.
-	Max time.Duration
 }
 
 const (
@@ -127,7 +125,6 @@ func (c *counters) countFinished(call Call, err error, took time.Duration) {
 	}
 	took = max(took, 0)
 	s.Latency.Sum += took
-	s.Latency.Max = max(s.Latency.Max, took)
 	i, _ := slices.BinarySearch(s.Latency.Bounds, took)
 	s.Latency.Counts[i]++
 	c.stats.Calls[call] = s

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -30,7 +29,6 @@ type Config struct {
 	// function must call fence.Main first.
 	Program []string
 	Options fence.Options
-	Log     *slog.Logger // nil discards messages
 }
 
 // logFileName is the file in Config.Dir that receives the guard's output.
