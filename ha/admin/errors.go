@@ -143,7 +143,7 @@ func newCredentialsError(cause error) error {
 
 // isStatusAccessDenied reports whether a polled member runs, but does not show its status to the client's credentials.
 func isStatusAccessDenied(r api.PollResult) bool {
-	return errors.Is(r.Err, rest.ErrNoStatus) && !rest.IsTLSFailure(r.Err)
+	return errors.Is(r.Err, api.ErrNoStatus) && !rest.IsTLSFailure(r.Err)
 }
 
 // classOfPollError returns the class of r.Err, which must not be nil.

@@ -9,7 +9,6 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -52,7 +51,7 @@ func (c *Client) Forecaster(ctx context.Context, status Status) (*Forecaster, er
 	}
 	results := c.rest.Poll(ctx, members)
 	for _, r := range results {
-		if errors.Is(r.Err, rest.ErrNoStatus) {
+		if errors.Is(r.Err, api.ErrNoStatus) {
 			return nil, newError(classOfPollError(r), "cannot read the status of %s: %w", r.Member, r.Err)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 )
 
@@ -24,12 +24,12 @@ func settledBubble(t *testing.T, failsafe bool) *bubble {
 }
 
 // clientView returns what a command sees that can read the DCS and reach every member.
-func clientView(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) {
+func clientView(t *testing.T, b *bubble) (dcs.Snapshot, []api.PollResult) {
 	snap, err := b.server.Open("/service/demo").Read(t.Context())
 	require.NoError(t, err)
-	var statuses []rest.PollResult
+	var statuses []api.PollResult
 	for _, n := range b.nodes {
-		statuses = append(statuses, rest.PollResult{Member: n.name, Status: n.node.Report().PeerStatus(time.Now())})
+		statuses = append(statuses, api.PollResult{Member: n.name, Status: n.node.Report().PeerStatus(time.Now())})
 	}
 	return snap, statuses
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -30,8 +30,8 @@ func TestReinitializeThatCannotStart(t *testing.T) {
 				arrange(t, b)
 				b.until("the replica notices", 20*time.Second, func() bool { return n.Report().Reason == string(reason) })
 				require.False(t, n.Report().Unlocked)
-				var refusal *rest.Refusal
-				require.ErrorAs(t, n.Reinitialize(rest.ReinitializeRequest{Force: true}), &refusal)
+				var refusal *api.Refusal
+				require.ErrorAs(t, n.Reinitialize(api.ReinitializeRequest{Force: true}), &refusal)
 			})
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -114,7 +115,7 @@ func (e ending) Status(ctx context.Context, apiURL string) (rest.Status, error) 
 		return e.bubble.Status(ctx, apiURL)
 	}
 	r := e.node.Report()
-	return rest.Status{Name: r.Name, Pgregent: &rest.PgregentStatus{Instance: r.Instance}}, nil
+	return rest.Status{Name: r.Name, Pgregent: &api.PgregentStatus{Instance: r.Instance}}, nil
 }
 
 // A script that panics or ignores its context delays a switchover by at most its timeout.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -56,8 +56,8 @@ func TestRequestsBeforeRun(t *testing.T) {
 		began := time.Now()
 		require.False(t, node.CancelReinitialize())
 		require.False(t, node.CancelRestart())
-		require.ErrorContains(t, node.Reinitialize(rest.ReinitializeRequest{}), "has not started")
-		require.ErrorContains(t, node.ScheduleRestart(rest.RestartRequest{At: began}), "has not started")
+		require.ErrorContains(t, node.Reinitialize(api.ReinitializeRequest{}), "has not started")
+		require.ErrorContains(t, node.ScheduleRestart(api.RestartRequest{At: began}), "has not started")
 		require.Zero(t, time.Since(began))
 	})
 }

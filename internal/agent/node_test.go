@@ -34,6 +34,7 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
 	"github.com/pgregent/pgregent/internal/testing/fencetest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
@@ -143,7 +144,7 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
 		Location: s.Current, Received: s.Received, Replayed: s.Replayed, ReplicationState: r.ReplicationState(),
-		Pgregent: &rest.PgregentStatus{Instance: r.Instance, DCSAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
+		Pgregent: &api.PgregentStatus{Instance: r.Instance, DCSAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
 			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Ineligible: r.Ineligible, Slots: r.Slots, Archived: r.Archived,
 			Replayed: r.Replayed, LeaseRevision: r.LeaseRevision, DisconnectedFrom: r.DisconnectedFrom, Failsafe: r.Failsafe,
 			SessionsWork: r.SessionsWork},

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -42,7 +42,7 @@ func (b *bubble) replica() *bubbleNode {
 
 func refused(t *testing.T, err error, text string) {
 	t.Helper()
-	var r *rest.Refusal
+	var r *api.Refusal
 	require.ErrorAs(t, err, &r)
 	require.Equal(t, text, r.Text)
 }
@@ -53,7 +53,7 @@ func TestRestartAgain(t *testing.T) {
 		for _, n := range []*bubbleNode{b.leader(), b.replica()} {
 			n.fake.DelayMethod("Observe", 500*time.Millisecond)
 			for range 3 {
-				require.NoError(t, n.node.Restart(t.Context(), rest.RestartRequest{}))
+				require.NoError(t, n.node.Restart(t.Context(), api.RestartRequest{}))
 			}
 		}
 	})
@@ -67,11 +67,11 @@ func TestRestartPrimary(t *testing.T) {
 		before, epoch := l.fake.Process(), l.node.Report().Epoch
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = 20 * time.Second }) // longer than the lease
 		done := make(chan error, 1)
-		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{Role: "primary"}) }()
+		go func() { done <- l.node.Restart(t.Context(), api.RestartRequest{Role: "primary"}) }()
 		b.until("the restart begins", 5*time.Second, func() bool { return l.node.Report().Task == "restart" })
 		require.Equal(t, cluster.StateRestarting, l.node.Report().State)
 		require.Equal(t, cluster.RolePrimary, l.node.Report().Role)
-		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{}), "restart already in progress")
+		refused(t, l.node.Restart(t.Context(), api.RestartRequest{}), "restart already in progress")
 		b.until("PostgreSQL is running again", 30*time.Second, func() bool {
 			r := l.node.Report()
 			require.True(t, r.IsLeader && time.Now().Before(r.LeaderUntil), "the lease is kept: %s", b.status())
@@ -95,11 +95,11 @@ func TestRestartConditions(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		r := b.replica()
 		const unmet = "restart conditions are not satisfied"
-		refused(t, r.node.Restart(t.Context(), rest.RestartRequest{Role: "primary"}), unmet)
-		refused(t, r.node.Restart(t.Context(), rest.RestartRequest{Pending: true}), unmet)
-		refused(t, r.node.Restart(t.Context(), rest.RestartRequest{Below: 90000}), unmet)
+		refused(t, r.node.Restart(t.Context(), api.RestartRequest{Role: "primary"}), unmet)
+		refused(t, r.node.Restart(t.Context(), api.RestartRequest{Pending: true}), unmet)
+		refused(t, r.node.Restart(t.Context(), api.RestartRequest{Below: 90000}), unmet)
 		before := r.fake.Process()
-		require.NoError(t, r.node.Restart(t.Context(), rest.RestartRequest{Role: "replica", Below: 990000}))
+		require.NoError(t, r.node.Restart(t.Context(), api.RestartRequest{Role: "replica", Below: 990000}))
 		require.NotEqual(t, before, r.fake.Process())
 		b.until("healthy", 20*time.Second, b.healthy)
 	})
@@ -110,7 +110,7 @@ func TestRestartTakesTooLong(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
 		l.fake.UpdateState(func(s *fakepg.FakeState) { s.StartupDelay = time.Hour })
-		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{Timeout: 5 * time.Second}),
+		refused(t, l.node.Restart(t.Context(), api.RestartRequest{Timeout: 5 * time.Second}),
 			"postgres is still starting")
 		b.until("another member is the leader", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
 		require.False(t, l.fake.WriteWAL(1))
@@ -128,13 +128,13 @@ func TestRestartLosesTheLease(t *testing.T) {
 		l := b.leader()
 		l.fake.DelayMethod("Command", 20*time.Second) // between the stop and the start
 		done := make(chan error, 1)
-		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{}) }()
+		go func() { done <- l.node.Restart(t.Context(), api.RestartRequest{}) }()
 		b.until("PostgreSQL is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
 		_, err := b.nodes[b.replica().name].store.Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease,
 				[]byte(`{"format":1,"epoch":1,"holder":"x","nonce":"x","ttl":8,"state":"held","incarnations":["x"]}`))}})
 		require.NoError(t, err)
-		var refusal *rest.Refusal
+		var refusal *api.Refusal
 		require.ErrorAs(t, <-done, &refusal)
 		l.fake.DelayMethod("Command", 0)
 		b.until("another member is the leader", 30*time.Second, func() bool {
@@ -152,9 +152,9 @@ func TestScheduledRestart(t *testing.T) {
 		r := b.replica()
 		require.False(t, r.node.CancelRestart())
 		at := time.Now().Add(5 * time.Second)
-		require.NoError(t, r.node.ScheduleRestart(rest.RestartRequest{At: at, Role: "replica", Below: 150018,
+		require.NoError(t, r.node.ScheduleRestart(api.RestartRequest{At: at, Role: "replica", Below: 150018,
 			Timeout: time.Minute}))
-		err := r.node.ScheduleRestart(rest.RestartRequest{At: at})
+		err := r.node.ScheduleRestart(api.RestartRequest{At: at})
 		refused(t, err, "Another restart is already scheduled")
 		b.until("the scheduled restart is published", 5*time.Second, func() bool {
 			c, err := r.node.ReadCluster(t.Context())
@@ -173,7 +173,7 @@ func TestScheduledRestart(t *testing.T) {
 			return m.ScheduledRestart == nil && r.node.Report().ScheduledRestart == nil
 		})
 		before := r.fake.Process()
-		require.NoError(t, r.node.ScheduleRestart(rest.RestartRequest{At: time.Now().Add(5 * time.Second)}))
+		require.NoError(t, r.node.ScheduleRestart(api.RestartRequest{At: time.Now().Add(5 * time.Second)}))
 		<-time.After(4 * time.Second)
 		require.Equal(t, before, r.fake.Process())
 		b.until("PostgreSQL was restarted", 5*time.Second, func() bool {
@@ -188,18 +188,18 @@ func TestScheduledRestart(t *testing.T) {
 func TestReinitialize(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l, r := b.leader(), b.replica()
-		refused(t, l.node.Reinitialize(rest.ReinitializeRequest{}), "I am the leader, can not reinitialize")
+		refused(t, l.node.Reinitialize(api.ReinitializeRequest{}), "I am the leader, can not reinitialize")
 		require.False(t, r.node.CancelReinitialize())
 		r.fake.DelayMethod("Clone", 10*time.Second)
 		r.fake.FailMethod("CheckClone", errors.New("a copy of a needs 100 MB, and /srv has 3 MB free"))
 		server := r.fake.Process()
-		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}),
+		refused(t, r.node.Reinitialize(api.ReinitializeRequest{}),
 			"can not reinitialize (nothing was changed): a copy of a needs 100 MB, and /srv has 3 MB free")
 		<-time.After(10 * time.Second)
 		require.Same(t, server, r.fake.Process(), "a replica must not be stopped for an impossible clone")
 		r.fake.FailMethod("CheckClone", nil)
-		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
-		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}), "reinitialize already in progress")
+		require.NoError(t, r.node.Reinitialize(api.ReinitializeRequest{}))
+		refused(t, r.node.Reinitialize(api.ReinitializeRequest{}), "reinitialize already in progress")
 		clones := func() (k int) {
 			for _, c := range r.fake.Calls() {
 				if c.Method == "Clone" {
@@ -213,11 +213,11 @@ func TestReinitialize(t *testing.T) {
 		})
 		require.Equal(t, "reinitialize", r.node.Report().Task)
 		n := clones()
-		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{Force: true, FromLeader: true}))
+		require.NoError(t, r.node.Reinitialize(api.ReinitializeRequest{Force: true, FromLeader: true}))
 		b.until("another clone starts", 10*time.Second, func() bool { return clones() > n })
 		b.until("healthy", 30*time.Second, b.healthy)
 
-		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
+		require.NoError(t, r.node.Reinitialize(api.ReinitializeRequest{}))
 		b.until("the clone starts", 10*time.Second, func() bool {
 			return r.node.Report().State == cluster.StateCreatingReplica
 		})
@@ -258,8 +258,8 @@ func TestRequestsEndWithTheNode(t *testing.T) {
 		a := b.nodes["a"]
 		b.stop()
 		for _, err := range []error{
-			a.node.Restart(context.Background(), rest.RestartRequest{}), a.node.ScheduleRestart(rest.RestartRequest{}),
-			a.node.Reinitialize(rest.ReinitializeRequest{}),
+			a.node.Restart(context.Background(), api.RestartRequest{}), a.node.ScheduleRestart(api.RestartRequest{}),
+			a.node.Reinitialize(api.ReinitializeRequest{}),
 		} {
 			refused(t, err, "the agent is stopping")
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
 // An overview describes the cluster and is computed at most once per second.
@@ -42,7 +42,7 @@ func TestOverview(t *testing.T) {
 				require.Contains(t, m.IfLost, " is promoted, and ")
 			}
 		}
-		again := func() rest.Overview {
+		again := func() overview.Overview {
 			o, err := node.Overview(t.Context())
 			require.NoError(t, err)
 			return o
@@ -89,7 +89,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 		b.ask(old.name, next.name)
 		b.until("it is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
-		fetchOverview := func() rest.Overview {
+		fetchOverview := func() overview.Overview {
 			<-time.After(2 * time.Second)
 			o, err := old.node.Overview(t.Context())
 			require.NoError(t, err)
@@ -176,7 +176,7 @@ func TestOverviewWithoutRecords(t *testing.T) {
 		old, next := b.leader(), b.others()[0]
 		b.ask(old.name, next.name)
 		b.until("healthy", 20*time.Second, func() bool { return b.healthy() && b.leader() == next })
-		fetchOverview := func() rest.Overview {
+		fetchOverview := func() overview.Overview {
 			<-time.After(2 * time.Second)
 			o, err := next.node.Overview(t.Context())
 			require.NoError(t, err)

@@ -34,7 +34,7 @@ func TestSwitchoverOutlastsTheRequestTimeout(t *testing.T) {
 		old := b.leader()
 		result := b.requestSlowSwitchover(75 * time.Second)
 		old.fake.DelayMethod("Checkpoint", 0)
-		refused(t, old.node.Restart(t.Context(), rest.RestartRequest{}), "switchover already in progress")
+		refused(t, old.node.Restart(t.Context(), api.RestartRequest{}), "switchover already in progress")
 		<-time.After(70 * time.Second)
 		require.True(t, old.fake.WriteWAL(1))
 		require.Equal(t, cluster.StateRunning, old.node.Report().State)
@@ -51,7 +51,7 @@ func TestSlowCheckpointsAreRefused(t *testing.T) {
 		err := <-b.requestSlowSwitchover(12 * time.Second)
 		require.ErrorIs(t, err, api.ErrFailed)
 		require.ErrorContains(t, err, "primary_stop_timeout")
-		require.ErrorContains(t, leader.node.Restart(t.Context(), rest.RestartRequest{}), "primary_stop_timeout")
+		require.ErrorContains(t, leader.node.Restart(t.Context(), api.RestartRequest{}), "primary_stop_timeout")
 		require.Same(t, server, leader.fake.Process())
 	})
 	inBubble(t, map[string]any{"primary_stop_timeout": 20}, func(t *testing.T, b *bubble) {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/syncrep"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 	"github.com/pgregent/pgregent/internal/testing/faultydcs"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
@@ -95,7 +95,7 @@ func TestStandbyStepsOut(t *testing.T) {
 			require.Equal(t, n.name, names())
 			server := n.fake.Process()
 			if what == "restarted" {
-				go func() { _ = n.node.Restart(context.Background(), rest.RestartRequest{}) }()
+				go func() { _ = n.node.Restart(context.Background(), api.RestartRequest{}) }()
 			} else {
 				n.cancel()
 			}

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/recording"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // A program can query a node without the REST API. The simulator tests the accuracy of forecasts.
@@ -69,7 +69,7 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		require.NoError(t, err)
 		expired := []string{"leader", "members/" + l.name, "members/" + gone.name}
 		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return slices.Contains(expired, i.Key) })
-		statuses := []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())}}
+		statuses := []api.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())}}
 		remedies := forecast.Remedies(snap, statuses, false)
 		missing := strings.Join(slices.Sorted(slices.Values([]string{l.name, gone.name})), " and ")
 		require.Equal(t, []string{"bring " + missing + " back online", "only if " + missing + " cannot return and PostgreSQL is not " +

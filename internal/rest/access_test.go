@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -248,7 +249,7 @@ func TestAudit(t *testing.T) {
 	require.Equal(t, []any{"refused", "", 401}, []any{got[0].Outcome, got[0].User, got[0].Code})
 	got = lines("POST", "/restart", `{"x":1}`, "ops", "")
 	require.Equal(t, "refused", got[0].Outcome)
-	n.failWith = &Refusal{Text: "restart conditions are not satisfied"}
+	n.failWith = &api.Refusal{Text: "restart conditions are not satisfied"}
 	got = lines("POST", "/restart", `{}`, "ops", "")
 	require.Equal(t, []any{"failed", "restart conditions are not satisfied"}, []any{got[0].Outcome, got[0].Response})
 

@@ -22,7 +22,7 @@ type AdminActions interface {
 	CancelRollingRestart(ctx context.Context) (existed bool, err error)
 	// Reinitialize moves the data directory aside and clones another member. It returns as soon as the request is
 	// accepted. The error is a *Refusal if it was rejected.
-	Reinitialize(r ReinitializeRequest) error
+	Reinitialize(r api.ReinitializeRequest) error
 	// CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member
 	// then creates its replica in the usual way.
 	CancelReinitialize() bool

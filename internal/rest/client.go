@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/security/pki"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -107,13 +108,13 @@ func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	body, code, err := c.Do(ctx, http.MethodGet, apiURL, nil)
 	switch {
 	case err != nil && IsTLSFailure(err):
-		return Status{}, fmt.Errorf("%w: %w", ErrNoStatus, err)
+		return Status{}, fmt.Errorf("%w: %w", api.ErrNoStatus, err)
 	case err != nil:
 		return Status{}, err
 	}
 	s, err := parseStatus([]byte(body))
 	if err != nil && code < http.StatusInternalServerError { // a proxy returns 502 or similar for a node that is down
-		return s, fmt.Errorf("%w: %w", ErrNoStatus, err)
+		return s, fmt.Errorf("%w: %w", api.ErrNoStatus, err)
 	}
 	return s, err
 }
@@ -181,7 +182,7 @@ func parseEventArray(text string) (eventlog.Lines, error) {
 
 // Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
 // support it.
-func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
+func (c *Client) Overview(ctx context.Context, apiURL string) (o overview.Overview, err error) {
 	u, text, code, err := c.get(ctx, apiURL, "/overview", "")
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
 		err = fmt.Errorf("rest: %s: unexpected response to overview request: %d %s", u, code, truncate(text))

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func (a *API) getConfig(x *exchange) *textResponse {
@@ -60,7 +61,7 @@ func (a *API) changeConfig(x *exchange, failed int, change ops.ConfigChange) *te
 		return rejection
 	case errors.Is(err, ops.ErrUnsupportedSetting):
 		code = http.StatusUnprocessableEntity
-	case errors.Is(err, ErrInvalid):
+	case errors.Is(err, api.ErrInvalid):
 		code = http.StatusBadRequest
 	case errors.Is(err, ops.ErrNoConfig):
 		code = http.StatusServiceUnavailable

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/operation"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -155,7 +156,7 @@ func readEndpoints() []Endpoint {
 	}, {
 		Method: "GET", Path: "/overview", ID: "getOverview", Extension: true, serve: (*API).getOverview,
 		Description: "Cluster summary: health, members, failover forecast and outage history.",
-		Result:      Overview{},
+		Result:      overview.Overview{},
 		Codes:       StatusCodeDescriptions{200: "The summary, which is computed at most once per second.", 502: "The summary could not be computed."},
 	}, {
 		Method: "GET", Path: topology.Path, ID: "getTopology", Extension: true, serve: (*API).getTopology,
@@ -189,7 +190,7 @@ func readEndpoints() []Endpoint {
 	}, {
 		Method: "GET", Path: "/decisions", ID: "getDecisions", Extension: true, serve: (*API).getDecisions,
 		Description: "Recent HA decisions with their inputs.",
-		Result:      []DecisionRecord{},
+		Result:      []api.DecisionRecord{},
 		Codes:       StatusCodeDescriptions{200: "The decisions, oldest first."},
 	}, {
 		Method: "GET", Path: "/operations", ID: "getOperations", Extension: true, serve: (*API).getOperations,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
@@ -149,7 +150,7 @@ func TestMetricNames(t *testing.T) {
 	n.report.Counters = map[string]float64{`operations_total{operation="failover",result="leader"}`: 2,
 		`operations_total{operation="failover",result="ineligible-leader"}`: 1, "lease_acquisitions_total": 1}
 	n.report.Fence.Mechanisms = []string{"deadline", "kernel-timer"}
-	n.report.Histograms = map[string]Histogram{`phase_seconds{operation="failover",phase="promote"}`: {
+	n.report.Histograms = map[string]api.Histogram{`phase_seconds{operation="failover",phase="promote"}`: {
 		Bounds: []float64{0.1, 1}, Counts: []uint64{2, 1, 1}, Sum: 3.5}}
 	n.report.Store = &dcsclient.Stats{Calls: map[dcsclient.Call]dcsclient.CallStats{dcsclient.CallRead: {
 		Outcomes: map[dcsclient.Outcome]uint64{dcsclient.OutcomeDone: 7},

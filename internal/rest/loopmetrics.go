@@ -71,7 +71,7 @@ func histogramMetrics() []Metric {
 	histogram := func(name, help string, labels ...string) Metric {
 		m := Metric{Name: "pgregent_" + name, Kind: "histogram", Help: help, Labels: labels}
 		m.collect = func(r *Report, _ time.Time) []Sample {
-			return labeledSamples(m, r.Histograms, func(h Histogram) Sample { return Sample{Histogram: &h} })
+			return labeledSamples(m, r.Histograms, func(h api.Histogram) Sample { return Sample{Histogram: &h} })
 		}
 		return m
 	}

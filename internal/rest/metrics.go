@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // Metric describes one Prometheus metric of a node. GET /metrics and the collector in package ha/metrics share these
@@ -26,7 +28,7 @@ type Metric struct {
 type Sample struct {
 	Labels    []string // the values for Metric.Labels
 	Value     float64
-	Histogram *Histogram // replaces Value for a histogram
+	Histogram *api.Histogram // replaces Value for a histogram
 }
 
 // Metrics returns all metrics in the order of GET /metrics. The caller may keep the result but must not modify it.
@@ -70,7 +72,7 @@ func writeStrings(b *bytes.Buffer, parts ...string) {
 	}
 }
 
-func writeHistogram(b *bytes.Buffer, name, labels string, h Histogram) {
+func writeHistogram(b *bytes.Buffer, name, labels string, h api.Histogram) {
 	var sum uint64
 	for i, c := range h.Counts {
 		bound := "+Inf"

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // TestNoStatus checks that a server that rejects the client yields ErrNoStatus, but a closed port does not.
@@ -41,7 +43,7 @@ func TestNoStatus(t *testing.T) {
 		},
 	} {
 		_, err := ask(t.Context())
-		require.ErrorIs(t, err, ErrNoStatus, what)
+		require.ErrorIs(t, err, api.ErrNoStatus, what)
 	}
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no backend", http.StatusBadGateway)
@@ -49,9 +51,9 @@ func TestNoStatus(t *testing.T) {
 	defer proxy.Close()
 	_, err := strict.Status(t.Context(), proxy.URL)
 	require.Error(t, err)
-	require.NotErrorIs(t, err, ErrNoStatus, "no agent is behind the proxy")
+	require.NotErrorIs(t, err, api.ErrNoStatus, "no agent is behind the proxy")
 	plain.Close()
 	_, err = strict.Status(t.Context(), plain.URL)
 	require.Error(t, err)
-	require.NotErrorIs(t, err, ErrNoStatus)
+	require.NotErrorIs(t, err, api.ErrNoStatus)
 }

@@ -13,11 +13,11 @@ import (
 // members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
 func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
-	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonStarting}}}
+	started := api.PollResult{Member: "b", Status: Status{Pgregent: &api.PgregentStatus{Reason: api.ReasonStarting}}}
 	require.False(t, started.PolicyPeer(member).Reachable)
-	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
-		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}
+	cannot := api.PollResult{Member: "b", Status: Status{WatchdogFailed: true,
+		Pgregent: &api.PgregentStatus{Reason: "not-eligible"}}}
 	require.True(t, cannot.PolicyPeer(member).Reachable)
 	require.False(t, cannot.PolicyPeer(member).Ineligible)
-	require.True(t, PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.PolicyPeer(cluster.Member{Name: "p"}).Ineligible)
+	require.True(t, api.PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.PolicyPeer(cluster.Member{Name: "p"}).Ineligible)
 }

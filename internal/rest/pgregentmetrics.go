@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/dcsclient"
 	"github.com/pgregent/pgregent/postgres"
@@ -150,7 +151,7 @@ func dcsMetrics() []Metric {
 		Help: "Duration of DCS calls, including failed ones.", Labels: []string{"call"},
 		collect: func(r *Report, _ time.Time) (all []Sample) {
 			calls(r, func(name string, c dcsclient.CallStats) {
-				h := Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}
+				h := api.Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}
 				for _, b := range c.Latency.Bounds {
 					h.Bounds = append(h.Bounds, b.Seconds())
 				}

@@ -34,9 +34,9 @@ type Node interface {
 	// node does not have them.
 	OpenUpgradeStream(ctx context.Context, id string) (io.ReadCloser, error)
 	// Overview returns a summary of the cluster. It is computed at most once per second.
-	Overview(ctx context.Context) (Overview, error)
+	Overview(ctx context.Context) (overview.Overview, error)
 	// Decisions returns the latest decision records, oldest first.
-	Decisions() []DecisionRecord
+	Decisions() []api.DecisionRecord
 	// Events returns the node's events from since onward, oldest first. A zero since selects all events. If newest is
 	// positive, only that many of the latest are returned.
 	Events(since time.Time, newest int) eventlog.Lines
@@ -46,16 +46,6 @@ type Node interface {
 //
 //nolint:revive // The comment applies to the whole group.
 type (
-	Report              = api.Report
-	Histogram           = api.Histogram
-	DecisionRecord      = api.DecisionRecord
-	Status              = api.Status
-	PgregentStatus      = api.PgregentStatus
-	Fence               = api.Fence
-	PollResult          = api.PollResult
-	Overview            = overview.Overview
-	MemberOverview      = overview.MemberOverview
-	RestartRequest      = api.RestartRequest
-	ReinitializeRequest = api.ReinitializeRequest
-	Refusal             = api.Refusal
+	Report = api.Report
+	Status = api.Status
 )

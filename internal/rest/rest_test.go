@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
@@ -40,7 +41,7 @@ type fakeNode struct {
 	mu             sync.Mutex
 	report         Report
 	cluster        cluster.Cluster
-	statuses       map[string]PollResult
+	statuses       map[string]api.PollResult
 	then           func(n *fakeNode)
 	written        []cluster.Failover
 	reloaded       int
@@ -61,16 +62,16 @@ func (n *fakeNode) did(format string, args ...any) error {
 	return n.failWith
 }
 
-func (n *fakeNode) Restart(_ context.Context, r RestartRequest) error {
+func (n *fakeNode) Restart(_ context.Context, r api.RestartRequest) error {
 	return n.did("restart %+v", r.PatroniFields())
 }
-func (n *fakeNode) ScheduleRestart(r RestartRequest) error {
+func (n *fakeNode) ScheduleRestart(r api.RestartRequest) error {
 	return n.did("schedule %+v", r.PatroniFields())
 }
-func (n *fakeNode) Reinitialize(r ReinitializeRequest) error { return n.did("reinitialize %+v", r) }
-func (n *fakeNode) CancelRestart() bool                      { return n.had && n.did("cancel restart") == nil }
-func (n *fakeNode) CancelSwitchover() bool                   { return false }
-func (n *fakeNode) CancelReinitialize() bool                 { return n.had && n.did("cancel reinitialize") == nil }
+func (n *fakeNode) Reinitialize(r api.ReinitializeRequest) error { return n.did("reinitialize %+v", r) }
+func (n *fakeNode) CancelRestart() bool                          { return n.had && n.did("cancel restart") == nil }
+func (n *fakeNode) CancelSwitchover() bool                       { return false }
+func (n *fakeNode) CancelReinitialize() bool                     { return n.had && n.did("cancel reinitialize") == nil }
 
 func (n *fakeNode) StartRollingRestart(_ context.Context, q api.RollingRestartRequest) (operation.RollingRestart, error) {
 	return operation.RollingRestart{State: operation.StateRunning}, n.did("rolling restart pending=%v degraded=%v timeout=%v dry=%v",
@@ -165,8 +166,8 @@ func (n *fakeNode) commitFailover(txn dcs.Txn) error {
 	return nil
 }
 
-func (n *fakeNode) PollMembers(_ context.Context, members []cluster.Member) []PollResult {
-	var out []PollResult
+func (n *fakeNode) PollMembers(_ context.Context, members []cluster.Member) []api.PollResult {
+	var out []api.PollResult
 	for _, m := range members {
 		a := n.statuses[m.Name]
 		a.Member = m.Name
@@ -200,8 +201,8 @@ func (n *fakeNode) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
 	n.accepted = append(n.accepted, leader)
 	return 4711, n.refuse
 }
-func (n *fakeNode) Overview(context.Context) (Overview, error) {
-	return Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
+func (n *fakeNode) Overview(context.Context) (overview.Overview, error) {
+	return overview.Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
 }
 func (n *fakeNode) Events(since time.Time, newest int) (lines eventlog.Lines) {
 	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", Kind: events.Started},
@@ -213,7 +214,7 @@ func (n *fakeNode) Events(since time.Time, newest int) (lines eventlog.Lines) {
 	}
 	return lines
 }
-func (n *fakeNode) Decisions() []DecisionRecord { return []DecisionRecord{{Reason: "leader"}} }
+func (n *fakeNode) Decisions() []api.DecisionRecord { return []api.DecisionRecord{{Reason: "leader"}} }
 
 func member(name, role string) cluster.Member {
 	return cluster.Member{Name: name, Role: role, State: "running", APIURL: "http://" + name + "/patroni",
@@ -227,15 +228,15 @@ func primaryNode() *fakeNode {
 	c.Status.Optime = 1000
 	c.Members[1].ReceiveLSN, c.Members[1].ReplayLSN, c.Members[1].Location = 900, 800, 900
 	c.Members[1].ReplicationState = "streaming"
-	good := PollResult{Status: Status{InRecovery: true, HasPosition: true}}
-	return &fakeNode{cluster: c, statuses: map[string]PollResult{"b": good, "c": good}, report: Report{
+	good := api.PollResult{Status: Status{InRecovery: true, HasPosition: true}}
+	return &fakeNode{cluster: c, statuses: map[string]api.PollResult{"b": good, "c": good}, report: Report{
 		Name: "a", Scope: "demo", State: "running", Role: "primary", SystemID: "7711086890896456014",
 		Server: postgres.Status{Responding: true, Role: postgres.RolePrimary, Version: 150018, Current: 1000,
 			Timeline: 1, PostmasterStart: time.Unix(1795377324, 909680000)},
 		Cluster: c, ClusterAt: time.Now(), ClusterFresh: true, TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 		MaxLag:   1 << 20,
 		IsLeader: true, LeaderUntil: time.Now().Add(5 * time.Second), LoopAt: time.Now(),
-		PgregentStatus: PgregentStatus{Version: "0.1", Writable: true},
+		PgregentStatus: api.PgregentStatus{Version: "0.1", Writable: true},
 	}}
 }
 
@@ -414,7 +415,7 @@ func TestSwitchover(t *testing.T) {
 			n.cluster.Members[2].APIURL = ""
 		}, 412, "no good candidates", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
-			n.statuses = map[string]PollResult{"b": {Err: errors.New("no route")},
+			n.statuses = map[string]api.PollResult{"b": {Err: errors.New("no route")},
 				"c": {Status: Status{HasPosition: true, WatchdogFailed: true}}}
 		}, 412, "found (b: it is unreachable (no route); c: it reports itself as ineligible (its watchdog failed))", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {

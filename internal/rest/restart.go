@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // postRestart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
@@ -31,7 +32,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 	x.suspendWriteDeadline()
 	err := ops.Restart(x.req.Context(), a.node, r)
 	x.extendWriteDeadline()
-	var refusal *Refusal
+	var refusal *api.Refusal
 	isConflict := errors.As(err, &refusal) && refusal.Conflict
 	switch {
 	case isConflict && !r.At.IsZero():
@@ -47,7 +48,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 }
 
 // parseRestart parses the schedule and conditions of a restart.
-func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection *textResponse) {
+func parseRestart(m map[string]any, now time.Time) (r api.RestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains(fieldNames[restartBody](), k) {
 			return r, badRequest("Unknown filter for the scheduled restart: %s", humanize.QuoteInput(k))
@@ -98,7 +99,7 @@ func (a *API) postReinitialize(x *exchange) *textResponse {
 		return rejection
 	}
 	in := fieldReader{values: m}
-	r := ReinitializeRequest{Force: in.anyTrue("force"), FromLeader: in.anyTrue("from_leader", "from-leader")}
+	r := api.ReinitializeRequest{Force: in.anyTrue("force"), FromLeader: in.anyTrue("from_leader", "from-leader")}
 	known := append(fieldNames[reinitializeBody](), "from-leader")
 	if rejection := cmp.Or(rejectMisspelledField(m, known...), in.rejection); rejection != nil {
 		return rejection

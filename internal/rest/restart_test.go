@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func TestRestart(t *testing.T) {
 	paused := func(n *fakeNode) { n.report.Paused = true }
-	refuse := func(r Refusal) func(*fakeNode) { return func(n *fakeNode) { n.failWith = &r } }
+	refuse := func(r api.Refusal) func(*fakeNode) { return func(n *fakeNode) { n.failWith = &r } }
 	for _, c := range []struct {
 		body   string
 		change func(*fakeNode)
@@ -52,10 +54,10 @@ func TestRestart(t *testing.T) {
 		{`{"x":1}`, nil, 400, "Unknown filter for the scheduled restart: x", ""},
 		{`[]`, nil, 400, "not a JSON object", ""},
 		{`{`, nil, 400, "not a JSON object", ""},
-		{`{}`, refuse(Refusal{Text: "restart conditions are not satisfied"}), 503,
+		{`{}`, refuse(api.Refusal{Text: "restart conditions are not satisfied"}), 503,
 			"restart conditions are not satisfied", ""},
-		{`{}`, refuse(Refusal{Text: "reinitialize already in progress"}), 503, "reinitialize already in progress", ""},
-		{`{"schedule":"2040-01-01T00:00:00Z"}`, refuse(Refusal{Text: "another", Conflict: true}), 409,
+		{`{}`, refuse(api.Refusal{Text: "reinitialize already in progress"}), 503, "reinitialize already in progress", ""},
+		{`{"schedule":"2040-01-01T00:00:00Z"}`, refuse(api.Refusal{Text: "another", Conflict: true}), 409,
 			"Another restart is already scheduled", ""},
 		{`{}`, func(n *fakeNode) { n.failWith = errors.New("x") }, 503, "restart failed", ""},
 	} {
@@ -99,7 +101,7 @@ func TestReinitialize(t *testing.T) {
 		}
 	}
 	n := primaryNode()
-	n.failWith = &Refusal{Text: "I am the leader, can not reinitialize"}
+	n.failWith = &api.Refusal{Text: "I am the leader, can not reinitialize"}
 	code, text, _ := call(n, Options{}, "POST", "/reinitialize", "")
 	require.Equal(t, 503, code)
 	require.Equal(t, "I am the leader, can not reinitialize", text)
@@ -120,7 +122,7 @@ func TestCancel(t *testing.T) {
 
 func TestScheduledRestartIsShown(t *testing.T) {
 	n := primaryNode()
-	n.report.ScheduledRestart = &RestartRequest{At: time.Date(2036, 1, 1, 0, 0, 0, 0, time.UTC), Pending: true,
+	n.report.ScheduledRestart = &api.RestartRequest{At: time.Date(2036, 1, 1, 0, 0, 0, 0, time.UTC), Pending: true,
 		Below: 150004}
 	_, body, _ := call(n, Options{}, "GET", "/patroni", "")
 	var m map[string]any

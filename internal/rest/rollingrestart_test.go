@@ -4,12 +4,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func TestPostRollingRestart(t *testing.T) {
 	for _, c := range []struct {
 		body    string
-		refusal *Refusal
+		refusal *api.Refusal
 		code    int
 		did     string
 	}{
@@ -20,9 +22,9 @@ func TestPostRollingRestart(t *testing.T) {
 		{`{"dry_run":"perhaps"}`, nil, 400, ""},
 		{`{"timeout":0}`, nil, 400, ""},
 		{`{"schedule":"2020-01-01T00:00:00Z"}`, nil, 422, ""},
-		{`{}`, &Refusal{Conflict: true}, 409, ""},
-		{`{}`, &Refusal{}, 412, ""},
-		{`{}`, &Refusal{Err: ErrUnavailable}, 503, ""},
+		{`{}`, &api.Refusal{Conflict: true}, 409, ""},
+		{`{}`, &api.Refusal{}, 412, ""},
+		{`{}`, &api.Refusal{Err: api.ErrUnavailable}, 503, ""},
 	} {
 		n := primaryNode()
 		if c.refusal != nil {

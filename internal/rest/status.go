@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -36,7 +37,7 @@ type statusJSON struct {
 	Site                 string                     `json:"site,omitempty"`
 	ScheduledRestart     map[string]any             `json:"scheduled_restart,omitempty"` // the fields of the request
 	WatchdogFailed       bool                       `json:"watchdog_failed,omitempty"`   // the member cannot become the leader now
-	Pgregent             *PgregentStatus            `json:"pgregent,omitempty"`
+	Pgregent             *api.PgregentStatus        `json:"pgregent,omitempty"`
 }
 
 // PrimaryXLog is a primary's WAL position, in bytes.

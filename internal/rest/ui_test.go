@@ -74,13 +74,13 @@ func TestPageFields(t *testing.T) {
 type watchedNode struct {
 	*fakeNode
 	mu    sync.Mutex
-	over  Overview
+	over  overview.Overview
 	err   error
 	polls int
 	hangs chan struct{} // if not nil, Overview blocks
 }
 
-func (n *watchedNode) Overview(ctx context.Context) (Overview, error) {
+func (n *watchedNode) Overview(ctx context.Context) (overview.Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.polls++
@@ -88,7 +88,7 @@ func (n *watchedNode) Overview(ctx context.Context) (Overview, error) {
 		select {
 		case <-n.hangs:
 		case <-ctx.Done():
-			return Overview{}, ctx.Err()
+			return overview.Overview{}, ctx.Err()
 		}
 	}
 	n.over.At = time.Now()
@@ -146,7 +146,7 @@ func (v viewer) next() (name string, took time.Duration) {
 // inBubble serves a node in memory inside a synctest bubble, where time advances when all goroutines block.
 func inBubble(t *testing.T, f func(t *testing.T, n *watchedNode, w pipeListener, s *http.Server, a *API)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &watchedNode{fakeNode: primaryNode(), over: Overview{Summary: "a is the leader"}}
+		n := &watchedNode{fakeNode: primaryNode(), over: overview.Overview{Summary: "a is the leader"}}
 		a := NewHandler(n, Options{})
 		s, w := public.NewServer(a, nil), make(pipeListener)
 		go func() { _ = s.Serve(w) }()

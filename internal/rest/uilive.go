@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
@@ -112,7 +113,7 @@ func (v *uiStreams) currentSnapshot(ctx context.Context, n Node) *uiSnapshot {
 	return v.lastSnapshot
 }
 
-func (v *uiStreams) newSnapshot(o Overview) (*uiSnapshot, error) {
+func (v *uiStreams) newSnapshot(o overview.Overview) (*uiSnapshot, error) {
 	newest := min(1, len(o.Outages))
 	next := &uiLeadershipHistory{Leaderships: o.Leaderships, Outages: o.Outages[newest:]}
 	if v.history.equal(next) {

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -80,7 +80,7 @@ func TestOperateNodes(t *testing.T) {
 		before := l.agent.Report()
 		done := make(chan error, 1)
 		began := time.Now()
-		go func() { done <- l.agent.Restart(context.Background(), rest.RestartRequest{Role: "primary"}) }()
+		go func() { done <- l.agent.Restart(context.Background(), api.RestartRequest{Role: "primary"}) }()
 		for restarted := false; !restarted; {
 			select {
 			case err := <-done:
@@ -106,7 +106,7 @@ func TestOperateNodes(t *testing.T) {
 		await("a restart is pending", all(func(n *libNode) bool {
 			return n.agent.Report().PendingRestart["max_connections"].New == "130"
 		}))
-		require.NoError(t, l.agent.Restart(t.Context(), rest.RestartRequest{Pending: true}))
+		require.NoError(t, l.agent.Restart(t.Context(), api.RestartRequest{Pending: true}))
 		// Replay is now paused on the replicas, and they restart by themselves.
 		await("all members have the value", all(func(n *libNode) bool {
 			return len(n.agent.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
@@ -118,17 +118,17 @@ func TestOperateNodes(t *testing.T) {
 		await("a restart is pending", all(func(n *libNode) bool {
 			return n.agent.Report().PendingRestart["max_connections"].New == "90"
 		}))
-		require.NoError(t, r.agent.Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, r.agent.Restart(t.Context(), api.RestartRequest{}))
 		await("the replica keeps its primary's value and still has a pending restart", all(func(n *libNode) bool {
 			return n.agent.Report().PendingRestart["max_connections"].New == "90" &&
 				n.show(t, "max_connections") == "130"
 		}))
-		require.NoError(t, l.agent.Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, l.agent.Restart(t.Context(), api.RestartRequest{}))
 		for _, n := range replicas {
 			await("the replica has received the primary's value", func() bool {
 				return n.agent.Report().Server.Control.Settings["max_connections"] == 90
 			})
-			require.NoError(t, n.agent.Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
+			require.NoError(t, n.agent.Restart(t.Context(), api.RestartRequest{Role: "replica", Pending: true}))
 		}
 		await("all members have the value", all(func(n *libNode) bool {
 			return len(n.agent.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "90"
@@ -138,9 +138,9 @@ func TestOperateNodes(t *testing.T) {
 	t.Run("Reinitialize", func(t *testing.T) {
 		mark := filepath.Join(root, r.name, "old.mark")
 		require.NoError(t, os.WriteFile(mark, nil, 0o600))
-		require.NoError(t, r.agent.Reinitialize(rest.ReinitializeRequest{FromLeader: true}))
-		var refusal *rest.Refusal
-		require.ErrorAs(t, r.agent.Reinitialize(rest.ReinitializeRequest{}), &refusal)
+		require.NoError(t, r.agent.Reinitialize(api.ReinitializeRequest{FromLeader: true}))
+		var refusal *api.Refusal
+		require.ErrorAs(t, r.agent.Reinitialize(api.ReinitializeRequest{}), &refusal)
 		require.Equal(t, "reinitialize already in progress", refusal.Text)
 		await("the member is reinitialized", func() bool {
 			_, err := os.Stat(mark)
@@ -158,11 +158,11 @@ func TestOperateNodes(t *testing.T) {
 		l.configure(t, map[string]any{"pause": true})
 		await("all members are paused", all(func(n *libNode) bool { return n.agent.Report().Paused }))
 		for _, n := range []*libNode{r, l} {
-			require.NoError(t, n.agent.Restart(t.Context(), rest.RestartRequest{}))
+			require.NoError(t, n.agent.Restart(t.Context(), api.RestartRequest{}))
 			await("healthy", func() bool { return healthy(nodes) })
 		}
 		before := r.agent.Report().Server.PostmasterStart
-		require.NoError(t, r.agent.Reinitialize(rest.ReinitializeRequest{}))
+		require.NoError(t, r.agent.Reinitialize(api.ReinitializeRequest{}))
 		await("the member is reinitialized", func() bool {
 			s := r.agent.Report().Server
 			return s.Responding && !s.PostmasterStart.Equal(before) && r.agent.Report().Task == "" && healthy(nodes)
@@ -173,7 +173,7 @@ func TestOperateNodes(t *testing.T) {
 		await("the crash is detected", func() bool { return r.agent.Report().Reason == "paused" })
 		<-time.After(3 * time.Second) // Observe that the server is not restarted.
 		require.False(t, r.agent.Report().Server.Responding, "a server that crashes during a pause must stay down")
-		require.NoError(t, r.agent.Restart(t.Context(), rest.RestartRequest{}), "a requested restart must start the server")
+		require.NoError(t, r.agent.Restart(t.Context(), api.RestartRequest{}), "a requested restart must start the server")
 		await("healthy", func() bool { return healthy(nodes) })
 		l.configure(t, map[string]any{"pause": nil})
 		await("healthy", func() bool { return healthy(nodes) })

@@ -12,18 +12,18 @@ import (
 
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/core/recording"
-	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/testing/sim/simcluster"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // decided returns the decisions of member b after it loses its leader, in the format of GET /decisions.
-func decided(t *testing.T) (all []rest.DecisionRecord) {
+func decided(t *testing.T) (all []api.DecisionRecord) {
 	t.Helper()
 	began := time.Date(2026, 5, 4, 3, 2, 0, 0, time.UTC)
 	play := simcluster.NewScenario(simcluster.Options{Decide: func(v policy.View, c policy.Config) policy.Decision {
 		d := policy.Decide(v, c)
 		if v.Self.Name == "b" && (len(all) == 0 || all[len(all)-1].Reason != string(d.Reason)) {
-			r := rest.DecisionRecord{At: began.Add(v.Now), Reason: string(d.Reason), Detail: d.Detail, View: recording.View(v)}
+			r := api.DecisionRecord{At: began.Add(v.Now), Reason: string(d.Reason), Detail: d.Detail, View: recording.View(v)}
 			for _, a := range d.Actions {
 				r.Actions = append(r.Actions, a.String())
 			}

@@ -37,7 +37,7 @@ func failover(began time.Time) api.Transition {
 // TestSpans checks that an operation becomes one span, with its phases as consecutive child spans.
 func TestSpans(t *testing.T) {
 	began := time.Unix(1000, 0)
-	r := &rest.Report{Name: "pg1", Scope: "demo", PgregentStatus: rest.PgregentStatus{Version: "1"},
+	r := &rest.Report{Name: "pg1", Scope: "demo", PgregentStatus: api.PgregentStatus{Version: "1"},
 		Transitions: []api.Transition{failover(began)}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
@@ -135,7 +136,7 @@ func TestRecoveryOfDCSIsAdvisedOnlyOnEvidence(t *testing.T) {
 		{"no other machine responds", errRefused, errRefused, true},
 		{"all respond, as with slow disks or a firewall before etcd", nil, nil, false},
 		{"one responds", errRefused, nil, false},
-		{"one responds without a status", errRefused, rest.ErrNoStatus, false},
+		{"one responds without a status", errRefused, api.ErrNoStatus, false},
 		{"names cannot be resolved", unresolved, unresolved, false},
 	} {
 		f := healthy()

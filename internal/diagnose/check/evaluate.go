@@ -402,10 +402,10 @@ func (e *evaluation) forecast(failed string) health.Forecast {
 }
 
 // statuses returns the members' statuses as input to a forecast.
-func (e *evaluation) statuses() []rest.PollResult {
-	var statuses []rest.PollResult
+func (e *evaluation) statuses() []api.PollResult {
+	var statuses []api.PollResult
 	for _, m := range e.Members {
-		status := rest.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
+		status := api.PollResult{Member: m.Name, Status: e.statusWithConfirmedLSN(m), Err: m.Err}
 		if m.Err == nil && m.Status.Pgregent != nil { // The comparison and the diagnostics are newer than the status.
 			agent := *m.Status.Pgregent
 			agent.ProblemDetails = e.problemsOf(m)

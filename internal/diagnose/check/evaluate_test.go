@@ -49,7 +49,7 @@ func healthy() *fixture {
 			Status: rest.Status{
 				State: cluster.StateRunning, Role: cluster.RoleReplica, InRecovery: true, HasPosition: true, Timeline: 1,
 				Received: 4000, ReplicationState: cluster.ReplicationStreaming, ServerVersion: 170002,
-				Pgregent: &rest.PgregentStatus{Version: "1"},
+				Pgregent: &api.PgregentStatus{Version: "1"},
 			},
 			Diagnostics: rest.Diagnostics{
 				Member: name, DataChecksums: new(true),
@@ -64,7 +64,7 @@ func healthy() *fixture {
 	f.pg1, f.pg2, f.pg3 = &f.Members[0], &f.Members[1], &f.Members[2]
 	f.pg1.Status = rest.Status{
 		State: cluster.StateRunning, Role: cluster.RolePrimary, HasPosition: true, Timeline: 1, Location: 5000,
-		ServerVersion: 170002, Pgregent: &rest.PgregentStatus{Version: "1", Epoch: 1, Writable: true},
+		ServerVersion: 170002, Pgregent: &api.PgregentStatus{Version: "1", Epoch: 1, Writable: true},
 	}
 	return f
 }
@@ -107,7 +107,7 @@ func (f *fixture) burst() {
 // cutover stops the primary for a major upgrade.
 func (f *fixture) cutover() {
 	f.keys["upgrade"] = `{"format":1,"id":"u","state":"cutover","to":18,"leader":"pg1","epoch":1}`
-	f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+	f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &api.PgregentStatus{Version: "1"}}
 	f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
 	report(f.pg2, problemcode.NotStreaming)
 }
@@ -201,7 +201,7 @@ var evaluateTests = []evaluateTest{
 	}, Warning, "consumer_stalled:pg1"},
 	{"a member has another CA", func(f *fixture) {
 		f.pg1.APIURL = "https://127.0.0.1:8008/patroni"
-		fail(f.pg3, errors.Join(rest.ErrNoStatus, x509.UnknownAuthorityError{}))
+		fail(f.pg3, errors.Join(api.ErrNoStatus, x509.UnknownAuthorityError{}))
 	}, Critical, "member_foreign:pg3"},
 
 	{"embedded DCS", func(f *fixture) { f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}` }, OK, ""},
@@ -251,7 +251,7 @@ var evaluateTests = []evaluateTest{
 	}, Critical, "no_leader member_unreachable:pg1"},
 	{"leader unreachable", func(f *fixture) { fail(f.pg1, errRefused) }, Critical, "member_unreachable:pg1"},
 	{"leader stopped", func(f *fixture) {
-		f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.pg1.Status = rest.Status{State: cluster.StateStopped, Pgregent: &api.PgregentStatus{Version: "1"}}
 	}, Critical, "leader_not_writable:pg1"},
 	{"read-only database", func(f *fixture) { failProbe(f.pg1, "writable", "shop") }, Critical, "database_read_only:pg1"},
 	{"login fails on a standby", func(f *fixture) { failProbe(f.pg2, "login", "shop") }, Warning, "database_unavailable:pg2"},
@@ -270,7 +270,7 @@ var evaluateTests = []evaluateTest{
 	}, Critical, "commit_failed:pg1"},
 	{"a restart of the only candidate", func(f *fixture) {
 		noFailover(f.pg3)
-		f.pg2.Status = rest.Status{State: cluster.StateStopped, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.pg2.Status = rest.Status{State: cluster.StateStopped, Pgregent: &api.PgregentStatus{Version: "1"}}
 		f.plan(f.pg2, false)
 	}, OK, "planned_operation:pg2"},
 	{"a restart does not excuse tags", func(f *fixture) {
@@ -354,7 +354,7 @@ var evaluateTests = []evaluateTest{
 		f.Members = f.Members[:2]
 	}, Warning, "member_missing:pg3"},
 	{"replica not registered", func(f *fixture) { delete(f.keys, "members/pg3") }, Warning, "member_missing:pg3"},
-	{"status denied", func(f *fixture) { fail(f.pg2, rest.ErrNoStatus) }, Unknown, "member_access_denied:pg2"},
+	{"status denied", func(f *fixture) { fail(f.pg2, api.ErrNoStatus) }, Unknown, "member_access_denied:pg2"},
 	{"diagnostics denied", func(f *fixture) { f.pg2.DiagnosticsErr = errRefused }, Unknown, "diagnostics_unavailable:pg2"},
 	{"inspection failed", func(f *fixture) {
 		f.pg2.Diagnostics.Inspection, f.pg2.Diagnostics.InspectionError = nil, "timeout"
@@ -423,7 +423,7 @@ var evaluateTests = []evaluateTest{
 	}, Warning, "slot_near_limit:pg2"},
 	{"the leader is in crash recovery", func(f *fixture) {
 		f.configure(`,"slots":{"cdc":{"type":"logical","database":"d","plugin":"p"}}`)
-		f.pg1.Status = rest.Status{State: cluster.StateStarting, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.pg1.Status = rest.Status{State: cluster.StateStarting, Pgregent: &api.PgregentStatus{Version: "1"}}
 		f.pg2.Status.ReplicationState, f.pg3.Status.ReplicationState = "", ""
 		f.pg2.Diagnostics.Slots = []rest.SlotUsage{{Name: "cdc", RetainedBytes: 2 << 30}}
 	}, Critical, "leader_not_writable:pg1"},
@@ -543,7 +543,7 @@ func TestFailoverForecast(t *testing.T) {
 	require.False(t, f.evaluate().Failover.Possible)
 
 	f = healthy()
-	fail(f.pg2, rest.ErrNoStatus)
+	fail(f.pg2, api.ErrNoStatus)
 	require.Nil(t, f.evaluate().Failover)
 }
 

@@ -145,7 +145,7 @@ func TestForecastWhileLeaderIsStopping(t *testing.T) {
 		f.configure(`,"failsafe_mode":true`)
 		f.keys["lease"] = strings.Replace(f.keys["lease"], "{", `{"members":["pg1","pg2","pg3"],`, 1)
 		f.pg1.Status = rest.Status{State: cluster.StateStopping, Role: cluster.RolePrimary,
-			Pgregent: &rest.PgregentStatus{Version: "1", Reason: "fencing", DCSReadError: readError}}
+			Pgregent: &api.PgregentStatus{Version: "1", Reason: "fencing", DCSReadError: readError}}
 		f.evaluate()
 		predicted, err := forecast.WhatIf(f.Snapshot, (&evaluation{Facts: f.Facts}).statuses(), "pg3")
 		require.NoError(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -19,15 +20,15 @@ import (
 )
 
 // agentStatus returns pgregent's part of the member's status. It is zero for a Patroni member or an unreachable one.
-func (m Member) agentStatus() rest.PgregentStatus {
+func (m Member) agentStatus() api.PgregentStatus {
 	if m.Err != nil || m.Status.Pgregent == nil {
-		return rest.PgregentStatus{}
+		return api.PgregentStatus{}
 	}
 	return *m.Status.Pgregent
 }
 
 // refusesStatus reports whether something responds at the member's address, but does not return a status.
-func (m Member) refusesStatus() bool { return errors.Is(m.Err, rest.ErrNoStatus) }
+func (m Member) refusesStatus() bool { return errors.Is(m.Err, api.ErrNoStatus) }
 
 func (m Member) runsAsPrimary() bool { return m.Status.HasPosition && !m.Status.InRecovery }
 

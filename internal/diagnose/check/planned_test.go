@@ -14,8 +14,8 @@ func TestExtendOperations(t *testing.T) {
 	settling := api.PlannedOperation{Kind: "switchover", Began: time.Unix(1, 0), OfLeader: true, Settling: true}
 	poll := func(op api.PlannedOperation, promoted bool) []Member {
 		return []Member{
-			{Name: "old", Status: rest.Status{Pgregent: &rest.PgregentStatus{Planned: op}}},
-			{Name: "new", Status: rest.Status{Pgregent: &rest.PgregentStatus{Writable: promoted}}},
+			{Name: "old", Status: rest.Status{Pgregent: &api.PgregentStatus{Planned: op}}},
+			{Name: "new", Status: rest.Status{Pgregent: &api.PgregentStatus{Writable: promoted}}},
 		}
 	}
 	for _, test := range []struct {

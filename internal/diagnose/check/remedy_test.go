@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
@@ -31,7 +32,7 @@ func TestNoForcedFailoverWhileFormerLeaderResponds(t *testing.T) {
 		if !hasKey {
 			delete(f.keys, "members/pg1")
 		}
-		f.pg1.Status = rest.Status{State: cluster.StateStopped, Role: cluster.RolePrimary, Pgregent: &rest.PgregentStatus{Version: "1"}}
+		f.pg1.Status = rest.Status{State: cluster.StateStopped, Role: cluster.RolePrimary, Pgregent: &api.PgregentStatus{Version: "1"}}
 		require.NotContains(t, f.remedy(t, problemcode.NoLeader), "--force")
 	}
 }

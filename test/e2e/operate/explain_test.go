@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -37,11 +37,11 @@ func TestExplain(t *testing.T) {
 	old.Start()
 	c.AwaitHealthy(stateTimeout)
 
-	explained := func() (o rest.Overview) {
+	explained := func() (o overview.Overview) {
 		require.NoError(t, json.Unmarshal([]byte(pgregent(t, next, "explain", "-f", "json")), &o))
 		return o
 	}
-	var o rest.Overview
+	var o overview.Overview
 	rig.Eventually(t, 20*time.Second, "every member reports the failover", func() bool {
 		o = explained()
 		return len(o.MissingEvents) == 0 && len(o.Outages) > 0

@@ -107,7 +107,7 @@ func TestIdleCrashIsDatedPrecisely(t *testing.T) {
 	situation{}.do(t, play, "run 8s")
 	crashedAt := w.now
 	situation{}.do(t, play, "kill-postgres a;run 30s")
-	outage := overview(t, w).Outages[0]
+	outage := requestOverview(t, w).Outages[0]
 	require.InDelta(t, crashedAt.Seconds(), simTimeOf(outage.Began).Seconds(), 0.2)
 	require.Empty(t, outage.Missing)
 }

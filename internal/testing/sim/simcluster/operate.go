@@ -4,7 +4,7 @@ import (
 	"context"
 
 	ha "github.com/pgregent/pgregent/internal/agent"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 func restartPostgres(a *arguments) {
@@ -19,7 +19,7 @@ func scheduleRestart(a *arguments) {
 }
 
 // restAsRestartRequest parses the conditions of a restart request.
-func (a *arguments) restAsRestartRequest() (r rest.RestartRequest) {
+func (a *arguments) restAsRestartRequest() (r api.RestartRequest) {
 	for a.hasMore() {
 		switch next := a.next(); next {
 		case "pending":
@@ -35,7 +35,7 @@ func (a *arguments) restAsRestartRequest() (r rest.RestartRequest) {
 
 func reinitCommand(a *arguments) {
 	n := a.nextNode()
-	var r rest.ReinitializeRequest
+	var r api.ReinitializeRequest
 	for a.hasMore() {
 		switch a.next() {
 		case "force":

@@ -14,16 +14,16 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
-// overview requests the overview from one of the members.
-func overview(t *testing.T, w *World) rest.Overview {
+// requestOverview requests the overview from one of the members.
+func requestOverview(t *testing.T, w *World) overview.Overview {
 	t.Helper()
 	return overviewBy(t, w.nodes[slices.IndexFunc(w.nodes, ours)])
 }
 
-func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
+func overviewBy(t *testing.T, n *Node) (o overview.Overview) {
 	t.Helper()
 	err, done := error(nil), false
 	n.runInAgent(func(ctx context.Context, m *ha.Node) {
@@ -50,7 +50,7 @@ func TestOverviewAtRandom(t *testing.T) {
 		if !slices.ContainsFunc(w.nodes, ours) {
 			continue // no member is left to ask
 		}
-		o := overview(t, w)
+		o := requestOverview(t, w)
 		leader, successor := "", ""
 		for _, n := range w.nodes {
 			if n.isActiveLeader() {
@@ -86,7 +86,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
 	s.do(t, play, "cluster a b c; run 60s; kill a; run 30s; restart a; run 60s; switchover b c; run 60s")
-	o := overview(t, play.World())
+	o := requestOverview(t, play.World())
 	require.Equal(t, "a", o.By)
 	require.Equal(t, "c", o.Leader)
 	require.Equal(t, o.Leaderships[0].From, o.Since)
@@ -98,7 +98,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	}
 	require.Equal(t, []string{"switchover b c", "failover a b"}, changes)
 	s.do(t, play, "restart-postgres c; run 30s; kill-agent b; run 4s")
-	later := overview(t, play.World())
+	later := requestOverview(t, play.World())
 	require.Equal(t, []string{"b"}, later.MissingEvents)
 	require.Equal(t, o.Since, later.Since, "a restart does not begin a new leadership")
 	require.Equal(t, o.Why, later.Why)
@@ -115,7 +115,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		play := s.begin(t)
 		s.lose(t, play)
 		s.do(t, play, "run 1s")
-		o := overview(t, play.World())
+		o := requestOverview(t, play.World())
 		require.Contains(t, o.Summary, want)
 		require.Equal(t, "no failover while the DCS is unreachable", o.FailoverForecast)
 		s.do(t, play, "run 60s")
@@ -129,7 +129,7 @@ func TestOverviewOfRebootedHolderWithoutVotes(t *testing.T) {
 	s := situation{setup: "cluster a b c failsafe=on; kill a b c; run 30s; restart a; run 30s"}
 	w := s.begin(t).World()
 	require.Equal(t, policy.ReasonWaitVotes, w.Node("a").agent.lastReason)
-	o := overview(t, w)
+	o := requestOverview(t, w)
 	require.Empty(t, o.Leader)
 	require.Contains(t, o.Summary, "failsafe votes")
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
-	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/diagnose/overview"
 )
 
 // An incident report names what prolonged an outage: a pause, or a DCS outage. An incident that cost no writes is
 // reported as well.
 func TestOutageDelayCauses(t *testing.T) {
-	overviewAfter := func(commands ...string) rest.Overview {
+	overviewAfter := func(commands ...string) overview.Overview {
 		p := NewScenario(Options{}, true)
 		defer func() { p.World().Close() }()
 		for _, c := range append([]string{"model writes=1s"}, commands...) {
 			require.NoError(t, p.Do(c), c)
 		}
-		return overview(t, p.World())
+		return requestOverview(t, p.World())
 	}
 	o := overviewAfter("cluster a b c", "run 20s", "pause on", "run 5s", "kill-postgres a", "run 60s", "pause off", "run 40s")
 	require.Len(t, o.Outages, 1)
@@ -88,7 +88,7 @@ func TestOutageIncludesWaitForStandby(t *testing.T) {
 	first += waited
 	require.Greater(t, first, 2*time.Second)
 
-	o := overview(t, w)
+	o := requestOverview(t, w)
 	assert.InDelta(t, (began + first).Seconds(), (simTimeOf(o.Outages[0].Ended) + time.Duration(o.Outages[0].StandbyWait)).Seconds(), 0.6)
 	assert.Regexp(t, `^may have waited earlier .*; waited up to [23]\.\d s longer for a synchronous standby of b$`, o.Outages[0].Commits)
 	require.NotEmpty(t, o.Why)

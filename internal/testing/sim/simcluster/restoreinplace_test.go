@@ -146,7 +146,7 @@ func TestOverviewReportsRestoreInPlace(t *testing.T) {
 				r.do(c.fault)
 			}
 			r.do("run 60s")
-			outages := overview(t, w).Outages
+			outages := requestOverview(t, w).Outages
 			require.Len(t, outages, 1)
 			o := outages[0]
 			require.Equal(t, c.kind, o.Kind)

@@ -472,7 +472,7 @@ func TestWhatIfUnderLoad(t *testing.T) {
 		f := forecastOf(t, w, []string{"a"})
 		require.True(t, f.Writes, f.Why)
 	}
-	for _, m := range overview(t, w).Members[1:] {
+	for _, m := range requestOverview(t, w).Members[1:] {
 		require.True(t, m.Eligible, m.Next)
 	}
 	s.lose(t, play)
