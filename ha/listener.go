@@ -23,10 +23,11 @@ type ListenerConfig struct {
 	// Address is the host:port that leads to the primary, and ReadAddress the one that leads to the standbys, preferably those of
 	// [Config.Site]. One of them may be empty. An empty host means all of the machine's addresses.
 	Address, ReadAddress string
-	// Hold, MaxLag and ReadFallback are as in [proxy.Config].
-	Hold         time.Duration
-	MaxLag       int64
-	ReadFallback bool
+	// Hold, MaxLag, ReadDrainTimeout and ReadFallback are as in [proxy.Config].
+	Hold             time.Duration
+	MaxLag           int64
+	ReadDrainTimeout time.Duration
+	ReadFallback     bool
 	// ExemptNetworks lists clients that are never refused. They can log in as if they were on this machine.
 	ExemptNetworks []netip.Prefix
 }
@@ -43,8 +44,8 @@ func (c Config) checkListener() error {
 	if c.Listener.Address == "" && c.Listener.ReadAddress == "" {
 		errs = append(errs, errors.New("ha: Config.Listener needs an Address or a ReadAddress"))
 	}
-	if c.Listener.Hold < 0 || c.Listener.MaxLag < 0 {
-		errs = append(errs, errors.New("ha: Config.Listener.Hold and MaxLag must not be negative"))
+	if c.Listener.Hold < 0 || c.Listener.MaxLag < 0 || c.Listener.ReadDrainTimeout < 0 {
+		errs = append(errs, errors.New("ha: Config.Listener.Hold, MaxLag and ReadDrainTimeout must not be negative"))
 	}
 	return errors.Join(errs...)
 }
@@ -53,10 +54,11 @@ func (c Config) checkListener() error {
 func newListener(c Config, a *agent.Node, peers *internalrest.Client, local *listener.LocalRules) func(context.Context) {
 	l := c.Listener
 	config := listener.Config{
-		Member:         c.Name,
-		APIURL:         c.APIURL,
-		Addresses:      map[proxy.Route]string{},
-		Proxy:          proxy.Config{Hold: l.Hold, MaxLag: l.MaxLag, Site: c.Site, ReadFallback: l.ReadFallback},
+		Member:    c.Name,
+		APIURL:    c.APIURL,
+		Addresses: map[proxy.Route]string{},
+		Proxy: proxy.Config{Hold: l.Hold, MaxLag: l.MaxLag, Site: c.Site, ReadFallback: l.ReadFallback,
+			ReadDrainTimeout: l.ReadDrainTimeout},
 		ExemptNetworks: l.ExemptNetworks,
 		Watch:          proxy.WatchConfig{Client: &http.Client{Transport: peers}},
 		Members:        func() []cluster.Member { return a.Report().Cluster.Members },

@@ -41,7 +41,7 @@ func (r *router) dial(ctx context.Context, network, address string) (net.Conn, e
 		}
 		if r.establish(s, false) {
 			context.AfterFunc(s.ctx, func() { reset(conn) })
-			return &dialedConn{TCPConn: conn, release: func() { r.release(s) }}, nil
+			return &dialedConn{TCPConn: conn, traffic: &s.traffic, release: func() { r.release(s) }}, nil
 		}
 		_ = conn.Close()
 		r.release(s)
@@ -50,7 +50,22 @@ func (r *router) dial(ctx context.Context, network, address string) (net.Conn, e
 
 type dialedConn struct {
 	*net.TCPConn
+	traffic *traffic
 	release func()
+}
+
+func (c *dialedConn) Read(data []byte) (int, error) {
+	n, err := c.TCPConn.Read(data)
+	c.traffic.record(false, n)
+	return n, err
+}
+
+func (c *dialedConn) Write(data []byte) (int, error) {
+	if !c.traffic.record(true, len(data)) {
+		reset(c.TCPConn)
+		c.release()
+	}
+	return c.TCPConn.Write(data)
 }
 
 func (c *dialedConn) RemoteAddr() net.Addr { return sessionAddr{c.TCPConn.RemoteAddr()} }

@@ -22,6 +22,9 @@
 // The route [Read] sends a connection to the standby with the fewest sessions among those within [Config.MaxLag],
 // preferring [Config.Site]. The sessions of a server that has not qualified for 10 seconds are reset. Otherwise a
 // connection pool would keep reading from a standby that has fallen behind, or from the primary after a fallback.
+// A session whose query may still be running is reset only when its client sends the next request, or after
+// [Config.ReadDrainTimeout]. The proxy infers that from the direction and the amount of the traffic, so it takes a query
+// that has sent only a notice for finished.
 //
 // # Cancel requests
 //

@@ -52,6 +52,9 @@ type Config struct {
 
 	// MaxLag is the highest replay lag, in bytes, of a standby that serves reads. Zero means 16 MiB.
 	MaxLag int64
+	// ReadDrainTimeout is how long a running query may continue on a server whose idle read sessions have been reset
+	// because it no longer qualifies. Zero means 5 minutes.
+	ReadDrainTimeout time.Duration
 	// Site is the site whose standbys serve reads, as long as one of them qualifies. Empty means no preference.
 	Site string
 	// ReadFallback sends reads to the primary while no standby qualifies.
@@ -108,9 +111,12 @@ func New(config Config) (*Proxy, error) {
 		return nil, fmt.Errorf("proxy: Config.MaxConnections is %d; it must not be negative", config.MaxConnections)
 	case config.MaxLag < 0:
 		return nil, fmt.Errorf("proxy: Config.MaxLag is %d; it must not be negative", config.MaxLag)
+	case config.ReadDrainTimeout < 0:
+		return nil, fmt.Errorf("proxy: Config.ReadDrainTimeout is %v; it must not be negative", config.ReadDrainTimeout)
 	}
 	config.Hold = cmp.Or(config.Hold, topology.DefaultHold)
 	config.MaxLag = cmp.Or(config.MaxLag, topology.DefaultMaxLag)
+	config.ReadDrainTimeout = cmp.Or(config.ReadDrainTimeout, topology.DefaultReadDrainTimeout)
 	config.Log = cmp.Or(config.Log, slog.Default())
 
 	ctx, stop := context.WithCancel(context.Background())

@@ -47,20 +47,20 @@ func newRelay(ctx context.Context, tasks *sync.WaitGroup) (relay, error) {
 	return r, nil
 }
 
-func (r *epollRelay) forward(ctx context.Context, client, server *net.TCPConn, done func()) {
+func (r *epollRelay) forward(ctx context.Context, client, server *net.TCPConn, t *traffic, done func()) {
 	clientFD, clientErr := duplicate(client)
 	serverFD, serverErr := duplicate(server)
 	if clientErr != nil || serverErr != nil {
 		// The process is short of file descriptors, but the session can continue on those that it has.
 		_ = unix.Close(clientFD)
 		_ = unix.Close(serverFD)
-		portableRelay{}.forward(ctx, client, server, done)
+		portableRelay{}.forward(ctx, client, server, t, done)
 		return
 	}
 	// Closing the originals removes the sockets from Go's poller, which would otherwise wake up for every message.
 	_ = client.Close()
 	_ = server.Close()
-	r.loops[r.next.Add(1)%uint32(len(r.loops))].add(ctx, clientFD, serverFD, done)
+	r.loops[r.next.Add(1)%uint32(len(r.loops))].add(ctx, clientFD, serverFD, t, done)
 }
 
 // duplicate returns a new descriptor of the socket of conn, or -1 and an error.
@@ -93,6 +93,9 @@ type socket struct {
 	ended   bool   // the socket has been read to its end
 	written bool   // the socket may have unacknowledged data
 	done    func()
+
+	isClient bool
+	traffic  *traffic
 }
 
 func newEventLoop() (*eventLoop, error) {
@@ -113,11 +116,11 @@ func newEventLoop() (*eventLoop, error) {
 }
 
 // add starts to relay between two sockets.
-func (l *eventLoop) add(ctx context.Context, clientFD, serverFD int, done func()) {
+func (l *eventLoop) add(ctx context.Context, clientFD, serverFD int, t *traffic, done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	client := &socket{fd: clientFD}
-	server := &socket{fd: serverFD, peer: client}
+	client := &socket{fd: clientFD, isClient: true, traffic: t}
+	server := &socket{fd: serverFD, peer: client, traffic: t}
 	client.peer = server
 	stop := context.AfterFunc(ctx, func() {
 		l.mu.Lock()
@@ -219,7 +222,7 @@ func (l *eventLoop) handle(s *socket, events uint32) {
 	if s.readable() && events&^unix.EPOLLOUT != 0 {
 		n, err := transfer(unix.SYS_RECVFROM, s.fd, l.buffer[:], 0)
 		switch {
-		case err != nil:
+		case err != nil, n > 0 && !s.traffic.record(s.isClient, n):
 			l.abort(s)
 			return
 		case n == 0:

@@ -14,7 +14,7 @@ type portableRelay struct{}
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-func (portableRelay) forward(ctx context.Context, client, server *net.TCPConn, done func()) {
+func (portableRelay) forward(ctx context.Context, client, server *net.TCPConn, t *traffic, done func()) {
 	defer done()
 	abort := func() {
 		reset(client)
@@ -24,7 +24,7 @@ func (portableRelay) forward(ctx context.Context, client, server *net.TCPConn, d
 	defer stop()
 	results := make(chan error, 2)
 	run := func(dst, src *net.TCPConn) {
-		readErr, writeErr := copyStream(dst, src)
+		readErr, writeErr := copyStream(dst, src, t, src == client)
 		switch {
 		case readErr != nil:
 			abort()
@@ -48,7 +48,7 @@ func (portableRelay) forward(ctx context.Context, client, server *net.TCPConn, d
 
 // copyStream copies until src ends. It holds a large buffer only while reads fill a small one, so that an idle
 // session needs little memory.
-func copyStream(dst, src *net.TCPConn) (readErr, writeErr error) {
+func copyStream(dst, src *net.TCPConn, t *traffic, fromClient bool) (readErr, writeErr error) {
 	small := make([]byte, 1024)
 	var large *[bufferSize]byte
 	for {
@@ -62,6 +62,9 @@ func copyStream(dst, src *net.TCPConn) (readErr, writeErr error) {
 		}
 		if err != nil {
 			return err, nil
+		}
+		if !t.record(fromClient, n) {
+			return net.ErrClosed, nil
 		}
 		if _, err := dst.Write(buffer[:n]); err != nil {
 			return nil, err

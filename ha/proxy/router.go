@@ -14,9 +14,6 @@ import (
 )
 
 const (
-	// drainTimeout is how long read sessions stay on a server that no longer qualifies. It lets them outlast a
-	// failover or a burst of WAL.
-	drainTimeout = 10 * time.Second
 	// dialTimeout allows for one retransmission of the SYN.
 	dialTimeout = 2 * time.Second
 	// minBackoff and maxBackoff bound the time between attempts to reach a server or to listen.
@@ -60,6 +57,8 @@ type router struct {
 	changed  chan struct{}           // closed and replaced when the targets change
 	turn     uint                    // rotates the choice among targets with equally many sessions
 	stats    Stats
+
+	holdLogged bool // the log says why there is no target
 }
 
 // backendKey identifies a server. A member that has moved to another address is a different server.
@@ -74,6 +73,7 @@ type backend struct {
 	encrypted map[netip.Addr]int // the number of encrypted sessions by client address
 	stopProbe context.CancelFunc // not nil while the server is unreachable
 	drain     *time.Timer        // not nil while the server does not qualify for reads
+	finishing bool               // the server has not qualified for drainDelay, and takes no further requests
 }
 
 // A session is a connection's claim on a server, from before the dial until release.
@@ -86,6 +86,7 @@ type session struct {
 	client  netip.Addr // valid if the session is counted in backend.encrypted
 	// established is set once the client depends on this server. Until then the proxy can try another.
 	established bool
+	traffic     traffic
 }
 
 func newRouter(ctx context.Context, route Route, config Config) *router {
@@ -134,7 +135,7 @@ func (r *router) reconcile() {
 	for key, b := range r.backends {
 		switch {
 		case b.primary && r.superseded(b.server):
-			r.resetSessions(b)
+			r.resetSessions(b, "it is no longer the leader")
 		case r.route == Read:
 			r.setDraining(b, !slices.Contains(qualified, b))
 		}
@@ -148,6 +149,7 @@ func (r *router) reconcile() {
 
 	if !slices.Equal(targets, r.targets) {
 		r.targets = targets
+		r.holdLogged = false
 		close(r.changed)
 		r.changed = make(chan struct{})
 	}
@@ -163,7 +165,7 @@ func (r *router) list(server Server, primary bool) *backend {
 	}
 	if b.primary && !primary {
 		// The topologies between the two roles were skipped, and these sessions began on a former leader.
-		r.resetSessions(b)
+		r.resetSessions(b, "it is no longer the leader")
 	}
 	b.server = server
 	b.listed = true
@@ -211,28 +213,16 @@ func (r *router) superseded(server Server) bool {
 	return r.topology.Term != "" && r.topology.Leader != server.Name
 }
 
-// setDraining starts or stops the timer that resets the sessions of b.
-func (r *router) setDraining(b *backend, draining bool) {
-	switch {
-	case !draining && b.drain != nil:
-		b.drain.Stop()
-		b.drain = nil
-	case draining && b.drain == nil:
-		var timer *time.Timer
-		timer = time.AfterFunc(drainTimeout, func() {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			if b.drain == timer {
-				r.resetSessions(b)
-			}
-		})
-		b.drain = timer
-	}
+func (r *router) resetSessions(b *backend, reason string) {
+	r.resetSessionsIf(b, reason, func(*session) bool { return true })
 }
 
-func (r *router) resetSessions(b *backend) {
+func (r *router) resetSessionsIf(b *backend, reason string, selected func(*session) bool) {
 	count := 0
 	for s := range b.sessions {
+		if !selected(s) {
+			continue
+		}
 		if s.established {
 			count++
 		}
@@ -240,7 +230,7 @@ func (r *router) resetSessions(b *backend) {
 	}
 	if count > 0 {
 		r.stats.Reset += uint64(count)
-		r.log.Info("reset client sessions", "member", b.server.Name, "sessions", count)
+		r.log.Info("reset client sessions", "member", b.server.Name, "sessions", count, "reason", reason)
 	}
 }
 
@@ -285,6 +275,7 @@ func (r *router) await(ctx context.Context, req request) (*session, error) {
 		case len(r.targets) > 0:
 			return r.attach(r.choose(req), req.client), nil
 		}
+		r.logHold()
 		changed := r.changed
 		r.stats.Held++
 		r.mu.Unlock()
@@ -302,11 +293,11 @@ func (r *router) await(ctx context.Context, req request) (*session, error) {
 // choose returns the server for req. There must be a target.
 func (r *router) choose(req request) *backend {
 	// The server with the client's encrypted sessions comes first, even while it drains, since req may cancel a query.
-	// An impaired server is the exception, because a lost cancel request does less harm than sessions that fail.
+	// An impaired or finishing server is the exception, because a lost cancel request does less harm than sessions that fail.
 	var pinned *backend
 	most := 0
 	for _, b := range r.backends {
-		isAvoided := b.server.Impaired && !slices.Contains(r.targets, b)
+		isAvoided := b.finishing || b.server.Impaired && !slices.Contains(r.targets, b)
 		usable := b.listed && !b.unreachable() && !isAvoided
 		if count := b.encrypted[req.client]; usable && count > most {
 			pinned = b
@@ -360,6 +351,9 @@ func (r *router) establish(s *session, encrypted bool) bool {
 func (r *router) release(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if s.traffic.refused.Load() {
+		r.resetSessionsIf(s.backend, r.whyExcluded(s.backend), func(other *session) bool { return other == s })
+	}
 	r.remove(s)
 }
 

@@ -66,10 +66,10 @@ func TestReadSessionsLeaveAServerThatKeepsLagging(t *testing.T) {
 		s := establishSession(t, r, client)
 
 		r.setTopology(lagging)
-		<-time.After(drainTimeout - time.Second)
+		<-time.After(drainDelay - time.Second)
 		r.setTopology(healthy)
 		r.setTopology(lagging)
-		<-time.After(drainTimeout - time.Second)
+		<-time.After(drainDelay - time.Second)
 		require.NoError(t, s.ctx.Err())
 		assert.Equal(t, "pg2", establishSession(t, r, client).server.Name, "it may be a cancel request")
 		assert.Equal(t, "pg3", establishSession(t, r, netip.MustParseAddr("10.0.0.8")).server.Name)
@@ -93,7 +93,7 @@ func TestImpairedStandbyKeepsItsSessionsButGetsNoNewOnes(t *testing.T) {
 			for _, from := range []netip.Addr{client, {}, {}} {
 				assert.Equal(t, "pg3", establishSession(t, r, from).server.Name)
 			}
-			<-time.After(2 * drainTimeout)
+			<-time.After(2 * drainDelay)
 			require.NoError(t, s.ctx.Err())
 
 			pg3.Impaired = true

@@ -35,7 +35,7 @@ func (r *router) serve(client *net.TCPConn, relay relay, done func()) {
 	s, server, err := (&startup{router: r, client: client}).run()
 	switch {
 	case err == nil:
-		relay.forward(s.ctx, client, server, func() {
+		relay.forward(s.ctx, client, server, &s.traffic, func() {
 			r.release(s)
 			done()
 		})

@@ -19,10 +19,11 @@ func buildListener(r *configfile.Reader) *ha.ListenerConfig {
 		return strings.TrimPrefix(r.Text(path), "*")
 	}
 	c := &ha.ListenerConfig{
-		Address:      address("proxy.listen"),
-		ReadAddress:  address("proxy.read_listen"),
-		ReadFallback: r.Bool("proxy.read_fallback"),
-		Hold:         r.Seconds("proxy.hold", 0),
+		Address:          address("proxy.listen"),
+		ReadAddress:      address("proxy.read_listen"),
+		ReadFallback:     r.Bool("proxy.read_fallback"),
+		Hold:             r.Seconds("proxy.hold", 0),
+		ReadDrainTimeout: r.Seconds("proxy.read_drain_timeout", 0),
 	}
 	if c.Address == "" && c.ReadAddress == "" {
 		r.Errorf("proxy.listen is missing: set it to an address such as *:5433, or remove the section proxy")

@@ -40,7 +40,7 @@ type options struct {
 }
 
 // readFlags are the flags that affect only the read port.
-var readFlags = []string{"max-lag", "site", "read-fallback", "spread-sessions"}
+var readFlags = []string{"max-lag", "read-drain-timeout", "site", "read-fallback", "spread-sessions"}
 
 // Command returns the command, which runs until its context is done. version is logged at startup.
 func Command(version string) *cobra.Command {
@@ -78,6 +78,8 @@ func Command(version string) *cobra.Command {
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
 	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
+	f.DurationVar(&o.proxy.ReadDrainTimeout, "read-drain-timeout", topology.DefaultReadDrainTimeout,
+		"how long a running query may continue on a standby that no longer qualifies")
 	f.StringVar(&o.proxy.Site, "site", "", "prefer the standbys in the site with this `name`")
 	f.BoolVar(&o.proxy.ReadFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")
 	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,
@@ -177,6 +179,8 @@ func (o options) proxyConfig() (proxy.Config, error) {
 		return proxy.Config{}, fmt.Errorf("--max-lag is %q, expected a positive size such as 512kB or 16MB", o.maxLag)
 	case o.proxy.Hold <= 0:
 		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.proxy.Hold)
+	case o.proxy.ReadDrainTimeout <= 0:
+		return proxy.Config{}, fmt.Errorf("--read-drain-timeout is %v, expected a positive duration such as 5m", o.proxy.ReadDrainTimeout)
 	case o.listen == "" && o.readListen == "":
 		return proxy.Config{}, errors.New("--listen is empty; set it or --read-listen")
 	}

@@ -210,6 +210,7 @@ vip.addresses | a list | ao | - | Virtual IP addresses in CIDR notation, such as
 proxy.listen | a string | ao | - | The host:port on which this member accepts clients and forwards them to the primary, such as *:5433. See docs/tasks/member-proxy.md.
 proxy.read_listen | a string | ao | - | The host:port on which this member accepts clients and balances them over the standbys.
 proxy.max_lag | a string | ao | 16MB | How far a standby's replay may lag for read_listen to use it, in bytes or with a unit.
+proxy.read_drain_timeout | an integer | ao | 300 | Seconds for which a running query may continue on a server that read_listen no longer uses.
 proxy.read_fallback | true or false | ao | false | Whether read_listen uses the primary if no standby qualifies.
 proxy.hold | an integer | ao | 30 | Seconds for which a new connection waits for a server, as in a failover.
 proxy.exempt_networks | a list | ao | - | Networks, such as 10.1.0.0/16, whose clients are forwarded even if pg_hba treats this member's address more favorably than theirs. They can log in as if they were on this machine.
