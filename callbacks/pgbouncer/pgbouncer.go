@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/pg/bouncer"
 )
 
 // Options configure the poolers. They must be the same on all members.
@@ -78,14 +79,14 @@ func New(o Options) (*Poolers, error) {
 }
 
 const (
-	// responseTimeout applies to commands that normally return immediately. A slower pooler is skipped.
-	responseTimeout = time.Second
-	applyTimeout    = 10 * time.Second
+	applyTimeout = 10 * time.Second
 	// maxPauseDuration is the time after which the demotion must be over and the clients should have been resumed.
 	maxPauseDuration = 10 * time.Second
 	// awaitResumeTimeout is how long a former primary waits for the resume before it reports a problem. A handover
 	// normally takes a fraction of a second.
 	awaitResumeTimeout = time.Second
+	// pollInterval is the time between two checks of whether it has resumed them.
+	pollInterval = 20 * time.Millisecond
 	// latePauseWindow is how long after a leader change a PAUSE may still arrive from a former leader whose agent or
 	// host was stalled.
 	latePauseWindow = time.Minute
@@ -151,19 +152,19 @@ func (b *pooler) alreadyResumedFor(e callbacks.Event) bool {
 }
 
 func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
-	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
+	c, err := bouncer.Open(ctx, b.consoleConfig, bouncer.ResponseTimeout)
 	if err != nil {
 		return err
 	}
-	defer c.close()
-	wasPaused, err := c.resume()
+	defer c.Close()
+	wasPaused, err := c.Resume()
 	if err != nil || wasPaused || b.alreadyResumedFor(e) || e.Action != callbacks.OnRoleChange {
 		return err
 	}
 	// The pooler was not paused, so the previous primary failed. Each idle connection to its host would block a client
 	// until TCP times out. At any other time, RECONNECT would only fail the clients of a login in progress.
-	if _, err = c.query(fastLoginRetrySQL, responseTimeout); err == nil {
-		_, err = c.query("RECONNECT", responseTimeout)
+	if _, err = c.Query(bouncer.FastLoginRetrySQL, bouncer.ResponseTimeout); err == nil {
+		_, err = c.Query("RECONNECT", bouncer.ResponseTimeout)
 	}
 	return err
 }
@@ -172,11 +173,11 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 // pause of its own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a
 // stalled host may have arrived after latePauseWindow.
 func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) error {
-	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
+	c, err := bouncer.Open(ctx, b.consoleConfig, bouncer.ResponseTimeout)
 	if err != nil {
 		return fmt.Errorf(cannotResumeFormat, err)
 	}
-	defer c.close()
+	defer c.Close()
 	since, wait := b.ownPauseInEffect(c)
 	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.ownPauseInEffect(c) {
 		if ctx.Err() != nil || time.Since(began) >= awaitResumeTimeout {
@@ -191,7 +192,7 @@ func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) e
 		if err := waitForServer(ctx, server); err != nil {
 			return err
 		}
-		if _, err := c.resume(); err != nil {
+		if _, err := c.Resume(); err != nil {
 			return err
 		}
 	}
@@ -205,7 +206,7 @@ func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) e
 }
 
 // ownPauseInEffect reports whether this member has paused the pooler, or is about to, and since when.
-func (b *pooler) ownPauseInEffect(c *console) (since time.Time, inEffect bool) {
+func (b *pooler) ownPauseInEffect(c *bouncer.Console) (since time.Time, inEffect bool) {
 	b.mu.Lock()
 	since, pausing := b.pausedAt, b.pausing
 	b.mu.Unlock()
@@ -215,7 +216,7 @@ func (b *pooler) ownPauseInEffect(c *console) (since time.Time, inEffect bool) {
 	if since.IsZero() {
 		return since, false
 	}
-	paused, err := c.isPaused()
+	paused, err := c.IsPaused()
 	return since, err == nil && paused
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/pg/bouncer"
 )
 
 const (
@@ -32,15 +33,15 @@ var errOtherServer = errors.New("the session was served by another server than t
 
 // checkRoute runs a query through the pooler as the console's user, and tests that the primary serves it.
 func (b *pooler) checkRoute(ctx context.Context, p callbacks.Primary, server string) error {
-	c, err := openConsole(ctx, b.consoleConfig, responseTimeout)
+	c, err := bouncer.Open(ctx, b.consoleConfig, bouncer.ResponseTimeout)
 	if err != nil {
 		return &callbacks.RouteError{Err: err, Remedy: "start the pooler, or correct pgbouncer.consoles"}
 	}
-	defer c.close()
-	if paused, _ := c.isPaused(); paused { // If the state is unknown, a pause makes the query time out.
+	defer c.Close()
+	if paused, _ := c.IsPaused(); paused { // If the state is unknown, a pause makes the query time out.
 		return &callbacks.RouteError{Err: errors.New("the pooler is paused"), Remedy: "run RESUME on its admin console"}
 	}
-	entries, err := c.query("SHOW DATABASES", responseTimeout)
+	entries, err := c.Query("SHOW DATABASES", bouncer.ResponseTimeout)
 	if err != nil {
 		return err
 	}

@@ -235,11 +235,10 @@ pgregent config dsn --replicas`,
 	"pgregent config haproxy": `
 pgregent config haproxy > /etc/haproxy/haproxy.cfg`,
 
-	"pgregent config pgbouncer": `
-pgregent config pgbouncer --server 10.0.0.100:5432 > /etc/pgbouncer/pgbouncer.ini`,
-
 	"pgregent proxy": `
 pgregent proxy --token-file proxy.token
+# Also hide planned operations from the application, with PgBouncer.
+PGUSER=app PGPASSWORD=secret pgregent proxy --token-file proxy.token --pool
 # Also serve reads, from standbys that are at most 1MB behind.
 pgregent proxy --token-file proxy.token --read-listen 127.0.0.1:5433 --max-lag 1MB --read-fallback
 # For a cluster with a hand-written configuration.

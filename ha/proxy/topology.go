@@ -13,6 +13,11 @@ type Topology struct {
 	Leader string
 	// Standbys lists the standbys that may serve reads, in the order of their names.
 	Standbys []Server
+	// Cutover reports that the leader is about to stop its primary for a planned operation, or has done so. It is set only
+	// with [WatchConfig.HasPool].
+	Cutover bool
+	// CACertificates holds the cluster's certificate authorities in PEM format. It is empty without [WatchConfig.Token].
+	CACertificates string
 }
 
 // Server is the PostgreSQL server of one member.

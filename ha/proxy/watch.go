@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -42,6 +43,9 @@ type WatchConfig struct {
 
 	// Name identifies this program in pgregent check and on the status page. It defaults to the host name.
 	Name string
+	// HasPool asks the leader to announce planned stops of the primary in Topology.Cutover, and to wait up to 2 s for
+	// [Watcher.SetPaused] before each. Set it if the program can let its open transactions finish and hold new ones.
+	HasPool bool
 	// StateFile, if not empty, is where the Watcher saves the members' addresses, the trusted CAs and the latest term. With it,
 	// a restarted program finds a cluster whose members or CA have been replaced since the token was created. It holds no
 	// secrets. Its contents are ignored if they were saved with another token or other URLs.
@@ -54,6 +58,7 @@ type WatchConfig struct {
 // works while any member responds. If none does, it keeps the last topology. Its methods are safe for concurrent use.
 type Watcher struct {
 	id, name string
+	hasPool  bool
 	client   *memberClient
 	seeds    []string // the addresses from the configuration, which are never forgotten
 	log      *slog.Logger
@@ -64,8 +69,10 @@ type Watcher struct {
 
 	mu       sync.Mutex
 	view     *topology.View
-	listedAt map[string]time.Time // when each URL that has a stream was last listed
-	failures map[string]error     // the latest error of each listed URL that has no stream
+	listedAt map[string]time.Time    // when each URL that has a stream was last listed
+	failures map[string]error        // the latest error of each listed URL that has no stream
+	cutovers map[string]announcement // by URL
+	isPaused bool
 	state    savedState
 	current  Topology
 	changed  chan struct{}
@@ -80,6 +87,8 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 	w := &Watcher{
 		id:       rand.Text()[:12],
 		name:     c.Name,
+		hasPool:  c.HasPool,
+		cutovers: map[string]announcement{},
 		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
@@ -170,6 +179,7 @@ func (w *Watcher) receive(ctx context.Context, url string, s topology.Snapshot) 
 		return fmt.Errorf("the member belongs to cluster %q, not %q", s.Scope, w.state.Scope)
 	}
 	delete(w.failures, url)
+	w.recordCutover(ctx, url, s.Cutover)
 	w.view.Receive(url, s)
 	w.update(ctx)
 	return nil
@@ -186,6 +196,7 @@ func (w *Watcher) lose(ctx context.Context, url string, err error) (isListed, re
 	if len(w.view.Current()) > 0 {
 		w.heardAt = time.Now()
 	}
+	w.recordCutover(ctx, url, "")
 	w.view.Lose(url)
 	isListed = len(w.state.URLs) == 0 || slices.Contains(w.state.URLs, url)
 	if isListed {
@@ -220,9 +231,9 @@ func (w *Watcher) warnIfUninformed() {
 // update derives everything else from the view. The caller holds w.mu.
 func (w *Watcher) update(ctx context.Context) {
 	routes := w.view.Routes()
-	w.publish(routes)
-
 	state := w.state.updatedFrom(w.view, routes.Term)
+	w.publish(routes, state.CACertificates)
+
 	if !slices.EqualFunc(state.CACertificates, w.state.CACertificates, bytes.Equal) {
 		w.client.trust(state.CACertificates)
 	}
@@ -241,11 +252,14 @@ func (w *Watcher) update(ctx context.Context) {
 	}
 }
 
-func (w *Watcher) publish(routes topology.Routes) {
+func (w *Watcher) publish(routes topology.Routes, cas [][]byte) {
 	server := func(m topology.Member) Server {
 		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag, Impaired: m.Impaired}
 	}
-	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader}
+	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader, Cutover: routes.Cutover}
+	for _, der := range cas {
+		next.CACertificates += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	}
 	for _, m := range routes.Standbys {
 		next.Standbys = append(next.Standbys, server(m))
 	}

@@ -110,20 +110,36 @@ func (w *Watcher) keepCheckingIn(ctx context.Context, url, reported string) {
 			return
 		case <-changed:
 		case <-due.C:
-			request, cancel := context.WithTimeout(ctx, topology.StallTimeout)
-			if body, err := w.client.get(request, url, w.describeSelf(current.Primary.Name), "application/json"); err == nil {
-				_ = body.Close()
-				reported = current.Primary.Name
+			if primary, err := w.checkIn(ctx, url, ""); err == nil {
+				reported = primary
 			}
-			cancel()
 			due.Reset(topology.CheckInInterval)
 			isHastened = false
 		}
 	}
 }
 
+// checkIn sends one description of this proxy to the member at url, and returns the primary that it has named. pausedFor is the cutover
+// to acknowledge, or empty.
+func (w *Watcher) checkIn(ctx context.Context, url, pausedFor string) (primary string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, topology.StallTimeout)
+	defer cancel()
+	current, _ := w.Topology()
+	query := w.describeSelf(current.Primary.Name)
+	query.Set(topology.ParamPaused, pausedFor)
+	body, err := w.client.get(ctx, url, query, "application/json")
+	if err != nil {
+		return "", err
+	}
+	return current.Primary.Name, body.Close()
+}
+
 func (w *Watcher) describeSelf(primary string) neturl.Values {
-	return neturl.Values{topology.ParamID: {w.id}, topology.ParamName: {w.name}, topology.ParamPrimary: {primary}}
+	query := neturl.Values{topology.ParamID: {w.id}, topology.ParamName: {w.name}, topology.ParamPrimary: {primary}}
+	if w.hasPool {
+		query.Set(topology.ParamPool, "true")
+	}
+	return query
 }
 
 // stallResettingReader restarts a timer before each read.

@@ -31,6 +31,7 @@ type report struct {
 	replaced chan struct{}        // the channel Replaced of current
 	task     atomic.Pointer[task] // the task that the published status names, or nil
 	proxies  api.ProxyRegistry
+	cutovers int // how many have been announced
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblemReporter
@@ -167,6 +168,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.Store = new(n.store.Stats())
 	if t := n.tasks.Current; t != nil {
 		r.Task, r.Progress = n.currentTaskName(), t.progress.Load()
+		r.Cutover = t.cutover
 		if t.kind == policy.TaskStartPrimary && d.Reason == policy.ReasonBusy {
 			// The task's cause says why the leader recovers instead of failing over.
 			r.Detail = cmp.Or(t.cause, r.Detail)

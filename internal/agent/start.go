@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -256,6 +257,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	n.tracer.StartPhase(api.StepBeforeStop)
 	n.scripts.runBeforeStop(ctx, r.stopTimeout)
 	if r.role == postgres.RolePrimary {
+		n.pausePools(ctx, topology.PauseTimeout)
 		n.shortenLeaseAndPauseClients(ctx)
 	}
 	n.tracer.StartPhase(api.StepStop)

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -175,6 +176,11 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.scripts.runBeforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary {
 		// If a remote cluster takes over, no member of this cluster would resume the clients.
+		poolTimeout := topology.PauseTimeout
+		if d.unhealthyReason != "" { // This is a failover, which no proxy may delay.
+			poolTimeout = 0
+		}
+		n.pausePools(ctx, poolTimeout)
 		n.shortenLeaseAndPauseClients(ctx)
 	}
 	return ctx.Err() // A fence may have replaced this task and canceled the script.

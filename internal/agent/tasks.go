@@ -50,6 +50,7 @@ type task struct {
 	askedToConfirm    bool // a promotion has asked the loop for confirmation
 	longRecovery      bool // the task starts a crashed primary with at least longRecoveryBytes to replay
 	clientsPaused     bool // clients are paused until the task ends
+	cutover           int  // the number under which the task has announced a cutover, or 0
 	finishedAt        time.Duration
 	observationsAtEnd uint64 // number of observations of PostgreSQL when the task returned
 	err               error

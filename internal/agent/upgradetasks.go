@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -90,10 +91,11 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	})
 }
 
-// keepClientsPaused calls Config.BeforeDemotion, and repeats that until stop is called, because connection poolers
+// keepClientsPaused pauses the pools and calls Config.BeforeDemotion. It repeats that call until stop is called, because its poolers
 // resume their clients if they are paused for longer than an ordinary demotion takes. Unlike
 // shortenLeaseAndPauseClients, it does not shorten the lease, which has to survive the I/O load of pg_upgrade.
 func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
+	n.pausePools(ctx, topology.PauseTimeout)
 	n.scripts.runBeforeDemotion(ctx)
 	stopped, returned := false, false
 	n.host.Go(func() {

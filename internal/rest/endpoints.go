@@ -167,6 +167,9 @@ func readEndpoints() []Endpoint {
 				"ends the stream unless the caller repeats the ID in another request at least once a minute."},
 			{topology.ParamName, "", "The proxy's name."},
 			{topology.ParamPrimary, "", "The member to which the proxy sends clients."},
+			{topology.ParamPool, "", "If not empty, the stream announces each planned stop of the primary in the field cutover. The " +
+				"leader first waits up to 2 s for its acknowledgment."},
+			{topology.ParamPaused, "", "The value of cutover for which the proxy has paused its pool."},
 		},
 		Result: topology.Snapshot{},
 		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",

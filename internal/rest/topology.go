@@ -41,7 +41,7 @@ func (a *API) getTopology(x *exchange) *textResponse {
 		return a.streamTopology(x, proxy)
 	}
 	if proxy.ID != "" {
-		x.report.Proxies.CheckIn(proxy.ID, proxy.Primary)
+		x.report.Proxies.CheckIn(proxy.ID, proxy.Primary, x.query().Get(topology.ParamPaused))
 	}
 	return x.writeJSON(x.topologySnapshot())
 }
@@ -87,11 +87,10 @@ func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 	if a.topologyStreams.Add(1) > maxTopologyStreams {
 		return &textResponse{http.StatusServiceUnavailable, "too many topology streams"}
 	}
-	isProxyGone := func() bool { return false }
+	var registration *api.ProxyStream
 	if proxy.ID != "" {
-		registration := x.report.Proxies.Add(proxy)
+		registration = x.report.Proxies.Add(proxy, x.query().Get(topology.ParamPool) != "")
 		defer registration.Remove()
-		isProxyGone = func() bool { return registration.SilentFor() > topology.CheckInTimeout }
 	}
 	c := x.beginEventStream()
 	send := func(event []byte) bool {
@@ -103,7 +102,9 @@ func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 	defer keepalive.Stop()
 	var sent []byte
 	for {
-		if event := x.topologySnapshot().Event(); !bytes.Equal(event, sent) {
+		snapshot := x.topologySnapshot()
+		snapshot.Cutover = registration.CutoverID(x.report.Cutover)
+		if event := snapshot.Event(); !bytes.Equal(event, sent) {
 			if !send(event) {
 				return nil
 			}
@@ -115,7 +116,8 @@ func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 				isCurrent = false
 			case <-keepalive.C:
 				keepalive.Reset(a.untilNextTick(topology.KeepaliveInterval))
-				if isProxyGone() || !send([]byte(topology.Keepalive)) {
+				isProxyGone := registration != nil && registration.SilentFor() > topology.CheckInTimeout
+				if isProxyGone || !send([]byte(topology.Keepalive)) {
 					return nil
 				}
 				// An HA loop that hangs publishes no report when its lease expires.

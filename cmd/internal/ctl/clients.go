@@ -13,10 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/pg/localconfig"
 )
 
-// This file generates the configuration of HAProxy and PgBouncer. The timeouts are tuned for a leader change
+// This file generates the configuration of HAProxy. The timeouts are tuned for a leader change
 // that takes less than a second; docs/tasks/clients.md gives the resulting client wait times.
 
 func (a *app) configHAProxyCommand() *cobra.Command {
@@ -108,60 +107,3 @@ func haproxyConfig(scope string, members []admin.Member, primary, replicas, caFi
 }
 
 func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
-
-func (a *app) configPgBouncerCommand() *cobra.Command {
-	var server string
-	c := a.newReadOnlyCommand("pgbouncer", "Generate a PgBouncer configuration that connects to the primary",
-		func(_ context.Context, s *session) error {
-			host, port, err := net.SplitHostPort(s.stablePrimaryAddress(server))
-			if err != nil {
-				return usageError{fmt.Errorf("invalid --server: %w", err)}
-			}
-			text := fmt.Sprintf(pgBouncerTemplate, s.config.Scope, host, port)
-			a.jsonResult = map[string]string{"config": text}
-			fmt.Fprint(a.Out, text)
-			return nil
-		})
-	c.Flags().StringVar(&server, "server", "",
-		"`host:port` of the primary (default: from the vip, proxy or dns section, or 127.0.0.1:5000)")
-	return a.withJSONFormatFlag(c)
-}
-
-// stablePrimaryAddress returns an address that follows the primary across failovers.
-func (s *session) stablePrimaryAddress(given string) string {
-	port := localconfig.ListenPort(s.config.PostgreSQL.Listen)
-	switch c := s.config; {
-	case given != "":
-		return given
-	case len(c.VIP) > 0:
-		ip, _, _ := strings.Cut(c.VIP[0].Address, "/")
-		return hostPort(ip, port)
-	case c.Listener != nil && c.Listener.Address != "":
-		host, port, _ := net.SplitHostPort(c.Listener.Address)
-		if host == "" || net.ParseIP(host).IsUnspecified() {
-			host = "127.0.0.1"
-		}
-		return net.JoinHostPort(host, port)
-	case len(c.DNS) > 0:
-		return hostPort(c.DNS[0].Name, port)
-	}
-	return "127.0.0.1:5000"
-}
-
-const pgBouncerTemplate = `; PgBouncer for the PostgreSQL cluster %s
-[databases]
-* = host=%s port=%s
-[pgbouncer]
-listen_addr = *
-listen_port = 6432
-auth_type = scram-sha-256
-auth_file = /etc/pgbouncer/userlist.txt
-pool_mode = transaction
-max_prepared_statements = 200
-; After a failed server login, all clients are rejected for this many seconds (default: 15).
-server_login_retry = 0.1
-server_connect_timeout = 2
-; Connections to a failed host are closed after this many milliseconds.
-tcp_user_timeout = 5000
-dns_max_ttl = 1
-`

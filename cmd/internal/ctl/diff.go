@@ -18,8 +18,7 @@ import (
 // client configuration. patronictl has no equivalent.
 func (a *app) configCommand() *cobra.Command {
 	c := commandGroup("config", "Preview a configuration change, or generate client and proxy configuration",
-		a.configDiffCommand(), a.configClientCommand(), a.configDSNCommand(), a.configHAProxyCommand(),
-		a.configPgBouncerCommand())
+		a.configDiffCommand(), a.configClientCommand(), a.configDSNCommand(), a.configHAProxyCommand())
 	c.Hidden = a.patronictlMode
 	return c
 }

@@ -166,7 +166,6 @@ func TestJSONOutput(t *testing.T) {
 		"config diff":        {"-s ttl=9", `"new_value": "9"`},
 		"config dsn":         {"", `"dsn": "host=`},
 		"config haproxy":     {"", "server pg2"},
-		"config pgbouncer":   {"", "[databases]"},
 		"ca create":          {"file", `"ok": false`},
 		"ca trust":           {"file", `"ok": false`},
 		"ca switch":          {"file", `"ok": false`},

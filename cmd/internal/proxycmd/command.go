@@ -6,12 +6,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/logging"
+	"github.com/pgregent/pgregent/cmd/internal/pool"
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
@@ -24,6 +27,9 @@ const description = `Forward connections to the cluster's current primary. Run t
 When the leader changes, the proxy resets the connections to the former one at once, and holds new connections until
 the next one accepts writes. It does not terminate TLS or authenticate clients.
 
+With --pool, it runs the system's PgBouncer in transaction mode in front of itself, and pauses it during planned
+operations, which then fail no transaction. Pass the application's login in PGUSER and PGPASSWORD.
+
 It needs a token from "pgregent token create --proxy", in a file or in the variable ` + tokenVariable + `.
 For a cluster that "pgregent init" did not create, pass --url instead.`
 
@@ -31,6 +37,9 @@ For a cluster that "pgregent init" did not create, pass --url instead.`
 type options struct {
 	cluster clusterOptions
 	proxy   proxy.Config // proxyConfig adds MaxLag
+
+	hasPool bool
+	pool    pool.Config // run adds the addresses and the login
 
 	listen     string
 	readListen string
@@ -41,6 +50,9 @@ type options struct {
 
 // readFlags are the flags that affect only the read port.
 var readFlags = []string{"max-lag", "read-drain-timeout", "site", "read-fallback", "spread-sessions"}
+
+// poolFlags are the flags that affect only the pool.
+var poolFlags = []string{"pool-users", "pool-size", "pgbouncer"}
 
 // Command returns the command, which runs until its context is done. version is logged at startup.
 func Command(version string) *cobra.Command {
@@ -61,12 +73,17 @@ func Command(version string) *cobra.Command {
 					return fmt.Errorf("--%s requires --read-listen", name)
 				}
 			}
+			for _, name := range poolFlags {
+				if c.Flags().Changed(name) && !o.hasPool {
+					return fmt.Errorf("--%s requires --pool", name)
+				}
+			}
 			log, err := logging.Open(logging.Config{JSON: o.logJSON}, c.ErrOrStderr())
 			if err != nil {
 				return err
 			}
 			defer log.Flush()
-			return o.run(c.Context(), log.Logger, version)
+			return o.run(c.Context(), c.OutOrStdout(), log.Logger, version)
 		},
 	}
 	f := c.Flags()
@@ -75,6 +92,10 @@ func Command(version string) *cobra.Command {
 	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
 	f.DurationVar(&o.proxy.Hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
+	f.BoolVar(&o.hasPool, "pool", false, "serve --listen with PgBouncer, which planned operations pause")
+	f.StringVar(&o.pool.UsersFile, "pool-users", "", "`file` of the pool's logins, in the format of PgBouncer's auth_file")
+	f.IntVar(&o.pool.Size, "pool-size", pool.DefaultSize, "`number` of server connections for each user and database")
+	f.StringVar(&o.pool.Program, "pgbouncer", "", "`path` of PgBouncer (default: from PATH or /usr/sbin)")
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
 	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
@@ -95,7 +116,7 @@ func Command(version string) *cobra.Command {
 }
 
 // run serves clients until ctx is done, and then resets their connections.
-func (o options) run(ctx context.Context, log *slog.Logger, version string) error {
+func (o options) run(ctx context.Context, out io.Writer, log *slog.Logger, version string) error {
 	config, err := o.proxyConfig()
 	if err != nil {
 		return err
@@ -105,6 +126,7 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 		return err
 	}
 	watchConfig.Log = log
+	watchConfig.HasPool = o.hasPool
 	if o.cluster.stateFile != "" {
 		addressFile := o.cluster.stateFile + ".addresses"
 		hostcache.Load(addressFile)
@@ -124,11 +146,18 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 		return err
 	}
 	defer func() { _ = p.Close() }()
-	if err := listen(p, proxy.Primary, o.listen, log); err != nil {
-		return fmt.Errorf("--listen: %w", err)
-	}
 	if err := listen(p, proxy.Read, o.readListen, log); err != nil {
 		return fmt.Errorf("--read-listen: %w", err)
+	}
+	if o.hasPool {
+		bouncer, err := o.startPool(ctx, p, watcher, log)
+		if err != nil {
+			return err
+		}
+		defer bouncer.Close()
+		_, _ = io.WriteString(out, bouncer.DriverSettings())
+	} else if err := listen(p, proxy.Primary, o.listen, log); err != nil {
+		return fmt.Errorf("--listen: %w", err)
 	}
 	// The proxy is ready without a primary, because it holds connections. An outage of the cluster must not block the units
 	// that are ordered after it.
@@ -139,6 +168,23 @@ func (o options) run(ctx context.Context, log *slog.Logger, version string) erro
 	osproc.NotifySystemd("STOPPING=1")
 	log.Info("proxy is stopping", "sessions", p.Stats(proxy.Primary).Sessions+p.Stats(proxy.Read).Sessions)
 	return nil
+}
+
+// startPool serves --listen with a pool that reaches the primary through p.
+func (o options) startPool(ctx context.Context, p *proxy.Proxy, watcher *proxy.Watcher, log *slog.Logger) (*pool.Pool, error) {
+	server, err := p.Listen(proxy.Primary, "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	c := o.pool
+	c.Listen = o.listen
+	c.ServerPort = server.(*net.TCPAddr).Port
+	c.CAFile = o.cluster.caFile
+	c.User, c.Password = os.Getenv("PGUSER"), os.Getenv("PGPASSWORD")
+	c.Hold = o.proxy.Hold
+	c.Cluster = watcher
+	c.Log = log
+	return pool.Start(ctx, c)
 }
 
 // serverAddresses returns the addresses of the primary and of the standbys, any of which may become the primary.
@@ -181,6 +227,8 @@ func (o options) proxyConfig() (proxy.Config, error) {
 		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.proxy.Hold)
 	case o.proxy.ReadDrainTimeout <= 0:
 		return proxy.Config{}, fmt.Errorf("--read-drain-timeout is %v, expected a positive duration such as 5m", o.proxy.ReadDrainTimeout)
+	case o.hasPool && len(o.cluster.urls) > 0 && o.cluster.caFile == "":
+		return proxy.Config{}, errors.New("--pool with --url requires --ca-file, against which it verifies the server")
 	case o.listen == "" && o.readListen == "":
 		return proxy.Config{}, errors.New("--listen is empty; set it or --read-listen")
 	}

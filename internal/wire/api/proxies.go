@@ -2,7 +2,10 @@ package api
 
 import (
 	"cmp"
+	"crypto/rand"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,19 +24,26 @@ type ProxyStream struct {
 	registry    *ProxyRegistry
 	proxy       health.Proxy
 	checkedInAt time.Time
+	// poolSecret is sent only on this stream, so that no other caller can acknowledge its pause. It is empty without a pool.
+	poolSecret string
+	pausedFor  string // the ID of the last cutover that the proxy has acknowledged
 }
 
 // Add registers a stream of p. The caller must remove it.
-func (r *ProxyRegistry) Add(p health.Proxy) *ProxyStream {
+func (r *ProxyRegistry) Add(p health.Proxy, hasPool bool) *ProxyStream {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := &ProxyStream{registry: r, proxy: p, checkedInAt: time.Now()}
+	if hasPool {
+		s.poolSecret = rand.Text() + "."
+	}
 	r.streams = append(r.streams, s)
 	return s
 }
 
-// CheckIn records that a registered proxy is alive, and where it points.
-func (r *ProxyRegistry) CheckIn(id, primary string) {
+// CheckIn records that a registered proxy is alive, and where it points. pausedFor is the ID of the cutover for which it has
+// paused its pool, or empty.
+func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.streams {
@@ -41,7 +51,30 @@ func (r *ProxyRegistry) CheckIn(id, primary string) {
 			s.proxy.Primary = primary
 			s.checkedInAt = time.Now()
 		}
+		if strings.HasPrefix(pausedFor, s.poolSecret) {
+			s.pausedFor = pausedFor
+		}
 	}
+}
+
+// UnpausedPools returns the proxies that have a pool and have not acknowledged the cutover with the given number.
+func (r *ProxyRegistry) UnpausedPools(cutover int) (proxies []health.Proxy) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.streams {
+		if id := s.CutoverID(cutover); id != "" && id != s.pausedFor {
+			proxies = append(proxies, s.proxy)
+		}
+	}
+	return UniqueProxies(proxies)
+}
+
+// CutoverID returns the text that announces Report.Cutover on this stream. It is empty if s is nil or has no pool.
+func (s *ProxyStream) CutoverID(cutover int) string {
+	if s == nil || s.poolSecret == "" || cutover == 0 {
+		return ""
+	}
+	return s.poolSecret + strconv.Itoa(cutover)
 }
 
 // List returns the proxies in the order of their names.

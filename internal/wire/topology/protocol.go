@@ -40,6 +40,15 @@ const (
 	CheckInTimeout  = 70 * time.Second
 )
 
+// A proxy that has a connection pool sets ParamPool in the request for a stream. When it has paused the pool for a cutover, it checks in
+// with the Snapshot.Cutover of that stream in ParamPaused. The leader waits for that for at most PauseTimeout.
+const (
+	ParamPool   = "pool"
+	ParamPaused = "paused"
+
+	PauseTimeout = 2 * time.Second
+)
+
 const (
 	dataPrefix      = "data: "
 	maxSnapshotSize = 1 << 20

@@ -26,6 +26,9 @@ type Snapshot struct {
 	// CACertificates holds the certificate authorities that the member trusts, in PEM format. Only holders of a proxy token
 	// receive it.
 	CACertificates string `json:"ca_certificates,omitempty"`
+	// Cutover is not empty while the member announces a planned stop of its primary. Only the stream of a proxy that has a pool
+	// receives it. The proxy sends it back once its pool is paused.
+	Cutover string `json:"cutover,omitempty"`
 }
 
 // Member describes a data member.

@@ -34,6 +34,9 @@ type Routes struct {
 	Primary Member
 	// Standbys is sorted by name.
 	Standbys []Member
+	// Cutover reports whether the leader announces a cutover. Only an open stream counts, because a leader that has failed cannot
+	// withdraw its announcement.
+	Cutover bool
 }
 
 // NewView returns a view that ignores the claims of terms before known, which may be zero.
@@ -127,7 +130,8 @@ func (v *View) Current() (snapshots []Snapshot) {
 func (v *View) Routes() Routes {
 	all := v.mostReliableFirst()
 	primary := v.primary(all)
-	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name)}
+	leader, _ := v.leaderSnapshot(all)
+	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: leader.Cutover != "" && !leader.isLost}
 }
 
 func (v *View) primary(all []received) Member {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -16,8 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/testing/pgtest"
-	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/internal/testing/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -87,35 +85,12 @@ func libpqWriter(name, program, dsn string) *writer {
 	}}
 }
 
-// startPooler starts PgBouncer with the configuration that pgregent generates and returns its port.
-func startPooler(t *testing.T, c *rig.Cluster, server int) int {
+// startPooler starts PgBouncer with the settings of docs/tasks/clients.md, and returns its port.
+func startPooler(t *testing.T, server int) int {
 	t.Helper()
-	program := os.Getenv("PGREGENT_PGBOUNCER")
-	if program == "" {
-		pgtest.SkipOrFail(t, "PgBouncer (.ci/deps installs it)")
-	}
-	port, dir := postgrestest.FreePort(t), t.TempDir()
-	users := filepath.Join(dir, "users")
-	require.NoError(t, os.WriteFile(users, []byte(`"postgres" "super-secret"`+"\n"), 0o600))
-	text := strings.NewReplacer("/etc/pgbouncer/userlist.txt", users, "listen_addr = *", "listen_addr = 127.0.0.1",
-		"listen_port = 6432", fmt.Sprintf("listen_port = %d\nunix_socket_dir =", port)).
-		Replace(generatedConfig(t, c, "pgbouncer", "--server", fmt.Sprintf("127.0.0.1:%d", server)))
-	file := filepath.Join(dir, "pgbouncer.ini")
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-	log, err := os.Create(filepath.Join(dir, "log"))
-	require.NoError(t, err)
-	cmd := exec.Command(program, file)
-	cmd.Stdout, cmd.Stderr = log, log
-	require.NoError(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if t.Failed() {
-			b, _ := os.ReadFile(log.Name())
-			t.Logf("PgBouncer says\n%s", b)
-		}
-	})
-	return port
+	pooler := bouncerserver.New(t)
+	pooler.Start(fmt.Sprintf("127.0.0.1:%d", server), "server_login_retry = 0.1", "server_connect_timeout = 2", "tcp_user_timeout = 5000")
+	return pooler.Port
 }
 
 // TestClientsWait measures the write outage with each client configuration that "pgregent config" generates.
@@ -134,7 +109,7 @@ func TestClientsWait(t *testing.T) {
 		pgxWriter("pgx, all hosts", forPgx.DSN+login),
 		libpqWriter("libpq, all hosts", filepath.Join(c.PGBinDir, "psql"), hosts),
 		pgxWriter("pgx, HAProxy", at(b.primary)),
-		pgxWriter("pgx, PgBouncer, HAProxy", at(startPooler(t, c, b.primary))),
+		pgxWriter("pgx, PgBouncer, HAProxy", at(startPooler(t, b.primary))),
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -1,4 +1,5 @@
-package pgbouncer
+// Package bouncer controls one PgBouncer through its admin console.
+package bouncer
 
 import (
 	"context"
@@ -14,16 +15,19 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// console is a connection to PgBouncer's admin console, which supports only the simple query protocol. It is hijacked
+// ResponseTimeout applies to commands that normally return immediately.
+const ResponseTimeout = time.Second
+
+// Console is a connection to PgBouncer's admin console, which supports only the simple query protocol. It is hijacked
 // from pgconn.PgConn, which would send a cancel request for a slow command; PgBouncer treats that as RESUME.
-type console struct {
-	*pgproto3.Frontend
+type Console struct {
+	frontend          *pgproto3.Frontend
 	conn              net.Conn
 	stopCloseOnCancel func() bool // detaches the connection from its context
 }
 
-// openConsole logs in within timeout. The connection is closed when ctx is done.
-func openConsole(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*console, error) {
+// Open logs in within timeout. The connection is closed when ctx is done.
+func Open(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*Console, error) {
 	login, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := pgconn.ConnectConfig(login, c)
@@ -39,18 +43,19 @@ func openConsole(ctx context.Context, c *pgconn.Config, timeout time.Duration) (
 	if err != nil {
 		return nil, err
 	}
-	return &console{h.Frontend, h.Conn, context.AfterFunc(ctx, func() { _ = h.Conn.Close() })}, nil
+	return &Console{h.Frontend, h.Conn, context.AfterFunc(ctx, func() { _ = h.Conn.Close() })}, nil
 }
 
-func (c *console) close() {
+// Close ends the session.
+func (c *Console) Close() {
 	c.stopCloseOnCancel()
-	c.Send(&pgproto3.Terminate{})
-	_ = c.Flush()
+	c.frontend.Send(&pgproto3.Terminate{})
+	_ = c.frontend.Flush()
 	_ = c.conn.Close()
 }
 
-// query sends a command and returns the result rows, keyed by column name.
-func (c *console) query(text string, timeout time.Duration) ([]map[string]string, error) {
+// Query sends a command and returns the result rows, keyed by column name.
+func (c *Console) Query(text string, timeout time.Duration) ([]map[string]string, error) {
 	if err := c.send(text); err != nil {
 		return nil, err
 	}
@@ -61,19 +66,19 @@ func (c *console) query(text string, timeout time.Duration) ([]map[string]string
 	return rows, nil
 }
 
-func (c *console) send(text string) error {
-	c.Send(&pgproto3.Query{String: text})
-	return c.Flush()
+func (c *Console) send(text string) error {
+	c.frontend.Send(&pgproto3.Query{String: text})
+	return c.frontend.Flush()
 }
 
 // receive waits for the result of the last command. After a timeout (os.ErrDeadlineExceeded) it may be called again.
-func (c *console) receive(timeout time.Duration) (rows []map[string]string, err error) {
+func (c *Console) receive(timeout time.Duration) (rows []map[string]string, err error) {
 	if err := c.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	var names []string
 	for {
-		m, recvErr := c.Receive()
+		m, recvErr := c.frontend.Receive()
 		if recvErr != nil {
 			return nil, recvErr
 		}
@@ -103,8 +108,8 @@ type serverConnCounts struct {
 	sessions     int // in session pooling mode, active or idle
 }
 
-func (c *console) countServerConns(timeout time.Duration) (t serverConnCounts, err error) {
-	pools, err := c.query("SHOW POOLS", timeout)
+func (c *Console) countServerConns(timeout time.Duration) (t serverConnCounts, err error) {
+	pools, err := c.Query("SHOW POOLS", timeout)
 	for _, p := range pools {
 		count := func(name string) int { n, _ := strconv.Atoi(p[name]); return n }
 		t.logins += count("sv_login")
@@ -117,20 +122,20 @@ func (c *console) countServerConns(timeout time.Duration) (t serverConnCounts, e
 	return t, err
 }
 
-// isPaused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
-func (c *console) isPaused() (bool, error) {
-	state, err := c.query("SHOW STATE", responseTimeout)
+// IsPaused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
+func (c *Console) IsPaused() (bool, error) {
+	state, err := c.Query("SHOW STATE", ResponseTimeout)
 	return slices.ContainsFunc(state, func(row map[string]string) bool {
 		return row["key"] == "paused" && row["value"] == "yes"
 	}), err
 }
 
-// resume resumes the pooler and reports whether it was paused.
-func (c *console) resume() (wasPaused bool, err error) {
-	if paused, err := c.isPaused(); err == nil && !paused {
+// Resume resumes the pooler and reports whether it was paused.
+func (c *Console) Resume() (wasPaused bool, err error) {
+	if paused, err := c.IsPaused(); err == nil && !paused {
 		return false, nil // a redundant RESUME would log an error in PgBouncer
 	}
-	_, err = c.query("RESUME", responseTimeout)
+	_, err = c.Query("RESUME", ResponseTimeout)
 	if err != nil && strings.Contains(err.Error(), "not paused") {
 		return false, nil
 	}

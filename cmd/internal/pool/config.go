@@ -1,0 +1,175 @@
+package pool
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+)
+
+// DefaultSize is PgBouncer's default for Config.Size.
+const DefaultSize = 20
+
+// Config configures a Pool. Errors name the flags of "pgregent proxy".
+type Config struct {
+	// Program is the path of PgBouncer. If it is empty, the system's is used.
+	Program string
+	// Listen is the loopback address and the port for the clients.
+	Listen string
+	// Size is the number of server connections for each pair of user and database.
+	Size int
+	// User and Password are a login, unless Password is empty. UsersFile, if not empty, has further ones in the format of PgBouncer's
+	// auth_file, and may change. PgBouncer logs in to the server with the password that its client has proved to know.
+	User, Password, UsersFile string
+
+	// ServerPort is the proxy's port for the primary on 127.0.0.1.
+	ServerPort int
+	// CAFile holds the authorities of the server's certificate. If it is empty, those of the topology are used.
+	CAFile string
+	// Hold is how long the proxy holds a connection, and the longest pause.
+	Hold    time.Duration
+	Cluster Cluster
+	Log     *slog.Logger
+}
+
+// Cluster is the part of a proxy.Watcher that a Pool uses.
+type Cluster interface {
+	proxy.Source
+	SetPaused(paused bool)
+}
+
+// validate returns the parsed value of Listen.
+func (c Config) validate() (netip.AddrPort, error) {
+	address, _ := netip.ParseAddrPort(strings.Replace(c.Listen, "localhost:", "127.0.0.1:", 1))
+	switch {
+	case !address.Addr().IsLoopback() || address.Port() == 0:
+		return address, fmt.Errorf("--listen is %q, but the pool does not encrypt its clients' sessions; "+
+			"specify a loopback address and a port, such as 127.0.0.1:5432", c.Listen)
+	case c.Size <= 0:
+		return address, fmt.Errorf("--pool-size is %d, expected a positive number", c.Size)
+	case c.UsersFile == "" && c.Password == "", c.User == "" && c.Password != "":
+		return address, errors.New("--pool needs the application's login; set PGUSER and PGPASSWORD, or pass --pool-users")
+	case strings.ContainsAny(c.User+c.Password, "\r\n"):
+		return address, errors.New("PGUSER or PGPASSWORD contains a line break, which PgBouncer does not support; remove it")
+	}
+	_, err := c.users()
+	return address, err
+}
+
+// users returns the logins of the application in the format of auth_file.
+func (c Config) users() (text string, err error) {
+	if c.Password != "" {
+		text = authFileLine(c.User, c.Password)
+	}
+	if c.UsersFile == "" {
+		return text, nil
+	}
+	file, err := os.ReadFile(c.UsersFile)
+	if err != nil {
+		return "", fmt.Errorf("--pool-users: %w", err)
+	}
+	for i, line := range strings.Split(string(file), "\n") {
+		// PgBouncer would silently ignore such a line and all that follow it. The error omits it, because it may hold a password.
+		if !authFileLinePattern.MatchString(line) {
+			return "", fmt.Errorf(`--pool-users: line %d of %s is invalid, expected "user" "password"`, i+1, c.UsersFile)
+		}
+	}
+	return text + string(file), nil
+}
+
+var authFileLinePattern = regexp.MustCompile(`^\s*(;.*|("[^"]*")+[ \t]+("[^"]*")+.*)?$`)
+
+func authFileLine(user, password string) string {
+	quote := func(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
+	return quote(user) + " " + quote(password) + "\n"
+}
+
+const (
+	iniFile   = "pgbouncer.ini"
+	adminUser = "pgregent_pool"
+	// defaultQueryWait is PgBouncer's default for query_wait_timeout.
+	defaultQueryWait = 2 * time.Minute
+)
+
+// iniTemplate has only settings that PgBouncer 1.18 knows, because it refuses a file with any other. Its paths are relative to
+// PgBouncer's working directory.
+const iniTemplate = `[databases]
+* = host=127.0.0.1 port=%d
+[pgbouncer]
+listen_addr = %s
+listen_port = %d
+unix_socket_dir =
+auth_type = scram-sha-256
+auth_file = users
+admin_users = ` + adminUser + `
+pool_mode = transaction
+default_pool_size = %d
+max_client_conn = 10000
+; pgJDBC sends this parameter.
+ignore_startup_parameters = extra_float_digits
+server_tls_sslmode = verify-full
+server_tls_ca_file = ca.crt
+; After a failed server login, all clients are rejected for this many seconds.
+server_login_retry = 0.1
+; Neither timeout may end while the proxy holds a connection or the pool is paused.
+server_connect_timeout = %.0f
+query_wait_timeout = %.0f
+log_connections = 0
+log_disconnections = 0
+log_stats = 0
+`
+
+// writeFiles brings PgBouncer's files in dir up to date, and reports whether any has changed.
+func (p *Pool) writeFiles(dir string) (changed bool, err error) {
+	users, err := p.users()
+	if err != nil {
+		return false, err
+	}
+	current, _ := p.Cluster.Topology()
+	cas := []byte(current.CACertificates)
+	if p.CAFile != "" {
+		if cas, err = os.ReadFile(p.CAFile); err != nil {
+			return false, fmt.Errorf("--ca-file: %w", err)
+		}
+	}
+	wait := p.Hold + 5*time.Second
+	ini := fmt.Sprintf(iniTemplate, p.ServerPort, p.address.Addr(), p.address.Port(), p.Size, wait.Seconds(),
+		max(2*wait, defaultQueryWait).Seconds())
+	if p.program.tracksPreparedStatements() {
+		ini += "max_prepared_statements = 200\n"
+	}
+	files := map[string]string{iniFile: ini, "ca.crt": string(cas), "users": authFileLine(adminUser, p.console.Password) + users}
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		written, err := atomicfile.WriteIfChanged(path, []byte(text), 0o600)
+		if err == nil && written && p.program.account.UID != 0 {
+			err = os.Chown(path, int(p.program.account.UID), int(p.program.account.GID))
+		}
+		if err != nil {
+			return false, err
+		}
+		changed = changed || written
+	}
+	return changed, nil
+}
+
+// DriverSettings returns one line for each driver, with its name and its connection string. The application adds the user, the
+// password and the database.
+func (p *Pool) DriverSettings() string {
+	libpq := fmt.Sprintf("host=%s port=%d sslmode=disable", p.address.Addr(), p.address.Port())
+	url := "postgresql://" + p.address.String() + "/?sslmode=disable"
+	pgx, jdbc := libpq, "jdbc:"+url
+	if !p.program.tracksPreparedStatements() { // Unlike the others, these drivers name their prepared statements by default.
+		pgx += " default_query_exec_mode=cache_describe"
+		jdbc += "&prepareThreshold=0"
+	}
+	return fmt.Sprintf("libpq          %s\npgx            %s\njdbc           %s\nnode-postgres  %s\n", libpq, pgx, jdbc, url)
+}

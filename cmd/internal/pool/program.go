@@ -1,0 +1,105 @@
+package pool
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+)
+
+// program is an installed PgBouncer.
+type program struct {
+	path         string
+	major, minor int
+	account      osproc.Attr // only UID and GID are set
+}
+
+// findProgram returns the PgBouncer at path or, if that is empty, the system's.
+func findProgram(ctx context.Context, path string) (p program, err error) {
+	// Debian installs it in /usr/sbin, which only root has in its PATH.
+	if p.path, err = exec.LookPath(cmp.Or(path, "pgbouncer")); err != nil && path == "" {
+		p.path, err = exec.LookPath("/usr/sbin/pgbouncer")
+	}
+	if err != nil {
+		return p, fmt.Errorf("--pool needs PgBouncer; install the package pgbouncer, or pass its path with --pgbouncer: %w", err)
+	}
+	if p.path, err = filepath.Abs(p.path); err != nil {
+		return p, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	version, err := exec.CommandContext(ctx, p.path, "--version").Output()
+	if err == nil {
+		_, err = fmt.Sscanf(string(version), "PgBouncer %d.%d", &p.major, &p.minor)
+	}
+	if err != nil {
+		return p, fmt.Errorf("%s does not report a version of PgBouncer; pass another path with --pgbouncer: %w", p.path, err)
+	}
+	if os.Geteuid() == 0 {
+		p.account, err = unprivilegedAccount()
+	}
+	return p, err
+}
+
+// unprivilegedAccount returns the account that PgBouncer's package has created. A shared one, such as nobody, would let unrelated
+// services read the passwords.
+func unprivilegedAccount() (osproc.Attr, error) {
+	for _, name := range []string{"pgbouncer", "postgres"} {
+		if u, err := user.Lookup(name); err == nil {
+			uid, uidErr := strconv.ParseUint(u.Uid, 10, 32)
+			gid, gidErr := strconv.ParseUint(u.Gid, 10, 32)
+			return osproc.Attr{UID: uint32(uid), GID: uint32(gid)}, errors.Join(uidErr, gidErr)
+		}
+	}
+	return osproc.Attr{}, errors.New("PgBouncer refuses to run as root, and there is no account pgbouncer or postgres; " +
+		"run the proxy as another user")
+}
+
+// tracksPreparedStatements reports whether named prepared statements work in transaction mode.
+func (p program) tracksPreparedStatements() bool { return p.major > 1 || p.minor >= 21 }
+
+// run runs PgBouncer with the files in dir, and passes its output to log. It kills it when ctx is done. The error is never nil.
+func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
+	// The kernel kills PgBouncer when this thread exits, so that a killed proxy leaves its port free for the next one.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	attr := p.account
+	attr.DieWithParent = true
+	attr.NewGroup = true // An interrupt from the terminal is for the proxy.
+	cmd := exec.CommandContext(ctx, p.path, iniFile)
+	cmd.Dir = dir
+	cmd.Env = []string{} // With NOTIFY_SOCKET, PgBouncer would report its own state as that of the proxy's unit.
+	cmd.SysProcAttr = attr.SysProcAttr()
+	output, err := cmd.StderrPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return fmt.Errorf("start PgBouncer: %w", err)
+	}
+	lastProblem := "it logged no error"
+	for lines := bufio.NewScanner(output); lines.Scan(); {
+		// A line has the form "time [pid] LEVEL message". The level LOG describes every pause and every session of the console.
+		_, message, found := strings.Cut(lines.Text(), "] ")
+		if !found {
+			message = lines.Text()
+		}
+		if !strings.HasPrefix(message, "LOG ") {
+			lastProblem = message
+			log.Warn("PgBouncer reports a problem", "message", message)
+		}
+	}
+	_ = cmd.Wait()
+	return fmt.Errorf("PgBouncer exited (%v): %s", cmd.ProcessState, lastProblem)
+}
