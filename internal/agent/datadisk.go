@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/agent/statedir"
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -61,7 +62,7 @@ func (d *diskMonitor) hasFailed() bool {
 func probeDataDisk(dataDir, stateDir string) {
 	probed := stateDir
 	for _, dir := range []string{dataDir, filepath.Join(dataDir, "pg_wal")} {
-		if !onDifferentFileSystems(dir, probed) || !onDifferentFileSystems(dir, stateDir) {
+		if !atomicfile.OnDifferentFileSystems(dir, probed) || !atomicfile.OnDifferentFileSystems(dir, stateDir) {
 			continue
 		}
 		probed = dir

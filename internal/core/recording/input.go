@@ -4,7 +4,6 @@
 package recording
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -60,7 +59,7 @@ func (q Input) Apply(text string) (next Input, err error) {
 	if err != nil {
 		return next, err
 	}
-	changes, err := parseJSONObject([]byte(text))
+	changes, err := pyvalue.DecodeJSONUseNumber[map[string]any]([]byte(text))
 	if err != nil {
 		return next, err
 	}
@@ -77,13 +76,7 @@ func inputToJSONMap(q Input) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parseJSONObject(b)
-}
-
-func parseJSONObject(b []byte) (all map[string]any, err error) {
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.UseNumber()
-	return all, d.Decode(&all)
+	return pyvalue.DecodeJSONUseNumber[map[string]any](b)
 }
 
 func diffJSONMaps(old, now map[string]any) map[string]any {

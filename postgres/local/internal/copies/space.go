@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -54,7 +55,7 @@ func (in *instance) checkSpace() error {
 // fileSystems returns one directory of the copy on each file system that it uses.
 func (l layout) fileSystems() (dirs []string) {
 	for _, dir := range l.dirs() {
-		if !slices.ContainsFunc(dirs, func(known string) bool { return !fsutil.OnDifferentFileSystems(known, dir) }) {
+		if !slices.ContainsFunc(dirs, func(known string) bool { return !atomicfile.OnDifferentFileSystems(known, dir) }) {
 			dirs = append(dirs, dir)
 		}
 	}

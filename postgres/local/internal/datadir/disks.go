@@ -3,6 +3,7 @@ package datadir
 import (
 	"cmp"
 
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -26,7 +27,7 @@ func (d *Dir) Disks(segment uint64) []postgres.Disk {
 	}
 	data.Need = 2 * segment // the next segment, plus concurrent writes
 	pgWAL := d.Join("pg_wal")
-	if !fsutil.OnDifferentFileSystems(pgWAL, dir) {
+	if !atomicfile.OnDifferentFileSystems(pgWAL, dir) {
 		return []postgres.Disk{data}
 	}
 	wal, ok := diskOf("wal", pgWAL)

@@ -90,7 +90,7 @@ func (d *Dir) SaveSystemID() error {
 	if err := d.WriteMarker(SystemIDFile, c.SystemID); err != nil {
 		return err
 	}
-	if fsutil.OnDifferentFileSystems(d.Path, d.StateDir) {
+	if atomicfile.OnDifferentFileSystems(d.Path, d.StateDir) {
 		return d.RemoveMarker(SameFileSystemMarker)
 	}
 	return d.WriteStateFile(SameFileSystemMarker, nil)

@@ -8,14 +8,9 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
-)
 
-// OnDifferentFileSystems reports whether two directories are on different file systems.
-func OnDifferentFileSystems(a, b string) bool {
-	one, err1 := os.Stat(a)
-	other, err2 := os.Stat(b)
-	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev
-}
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+)
 
 // IsMountPoint reports whether something is mounted on path, or whether it is a directory on another file system than its
 // parent, like a Btrfs subvolume. Kernels before 5.8 do not reveal a bind mount within one file system.
@@ -26,7 +21,7 @@ func IsMountPoint(path string) bool {
 	}
 	// On an overlay, a file can have the device number of its layer.
 	info, err := os.Stat(path)
-	return err == nil && info.IsDir() && OnDifferentFileSystems(path, filepath.Dir(path))
+	return err == nil && info.IsDir() && atomicfile.OnDifferentFileSystems(path, filepath.Dir(path))
 }
 
 // File systems that may compress data, which makes their capacity unpredictable.

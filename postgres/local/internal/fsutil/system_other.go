@@ -10,9 +10,6 @@ import (
 
 // These functions only make the package compile: local.Open fails on this system.
 
-// OnDifferentFileSystems returns false.
-func OnDifferentFileSystems(_, _ string) bool { return false }
-
 // IsMountPoint returns false.
 func IsMountPoint(string) bool { return false }
 

@@ -109,7 +109,7 @@ func (r *Rewinder) checkSpaceForLostFiles(losses []lostFile) error {
 	state := fsutil.NearestExistingDir(r.dir.StateDir)
 	var total int64
 	for _, l := range losses {
-		if path := r.dir.Join(l.path); l.truncated || fsutil.OnDifferentFileSystems(path, state) {
+		if path := r.dir.Join(l.path); l.truncated || atomicfile.OnDifferentFileSystems(path, state) {
 			total += fsutil.FileSize(path)
 		}
 	}
