@@ -6,6 +6,8 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -173,6 +175,15 @@ func (c *cluster) awaitHealthy() error {
 // verifyData runs pgregent check --deep and returns its output. Warnings, which have the exit status 1, are no failure.
 func (c *cluster) verifyData() (string, error) {
 	return c.leader.output("sh", "-c", "pgregent check --deep --deep-rate 0 --timeout 30s || [ $? = 1 ]")
+}
+
+// countInJournals returns how often the members have logged a text.
+func (c *cluster) countInJournals(text string) (count int) {
+	for _, m := range c.members {
+		journal, _ := os.ReadFile(filepath.Join(c.options.report, m.name+".log"))
+		count += strings.Count(string(journal), text)
+	}
+	return count
 }
 
 // saveLogs copies the logs that are not in the journal to the report. It keeps an earlier copy.

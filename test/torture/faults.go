@@ -16,8 +16,8 @@ type fault struct {
 	inject func(c *cluster, m *machine, rng *rand.Rand) (heal func() error, err error)
 	// isTolerated reports that writes must resume while the fault lasts, if it is the only one.
 	isTolerated bool
-	// isAlone keeps other faults and operations away. A member that returns without its latest writes, together with a second
-	// fault, is outside the guarantees (docs/safety.md, "Beyond the assumptions").
+	// isAlone keeps other faults and operations away. For example, a member that returns without its latest writes,
+	// together with a second fault, is outside the guarantees (docs/safety.md, "Beyond the assumptions").
 	isAlone bool
 	// hitsAllMachines keeps other faults away.
 	hitsAllMachines bool
@@ -37,8 +37,9 @@ func faults() []fault {
 		}},
 		{name: "partition and power loss", isTolerated: true, inject: partitionAndLosePower},
 		{name: "reboot", isTolerated: true, inject: func(_ *cluster, m *machine, _ *rand.Rand) (func() error, error) {
-			return m.powerOn, m.shutDown()
+			return m.powerOn, m.shutDown("poweroff")
 		}},
+		{name: "planned reboot", isAlone: true, isTolerated: true, inject: rebootAndExpectHandover},
 		{name: "rollback", isAlone: true, isTolerated: true, inject: rollBack},
 		{name: "freeze", isTolerated: true, inject: func(_ *cluster, m *machine, _ *rand.Rand) (func() error, error) {
 			return func() error { return m.setFrozen(false) }, m.setFrozen(true)
@@ -80,6 +81,27 @@ func signalFault(name, process string, signal syscall.Signal) fault {
 	return fault{name: name, isTolerated: true, inject: func(_ *cluster, m *machine, _ *rand.Rand) (func() error, error) {
 		return func() error { return m.signal(process, syscall.SIGCONT) }, m.signal(process, signal)
 	}}
+}
+
+// rebootAndExpectHandover reboots a machine of a healthy cluster. A leader must hand over, and a standby must cause no failover.
+func rebootAndExpectHandover(c *cluster, m *machine, _ *rand.Rand) (heal func() error, err error) {
+	const switchover, failover = "switchover completed", "failover completed"
+	switchovers, failovers := c.countInJournals(switchover), c.countInJournals(failover)
+	if m == c.leader {
+		switchovers++
+	}
+	if err := m.shutDown("reboot"); err != nil {
+		return nil, err
+	}
+	return m.powerOn, retry(resumeTimeout, func() error {
+		if c.countInJournals(failover) > failovers {
+			return errors.New("the reboot has caused a failover")
+		}
+		if c.countInJournals(switchover) < switchovers {
+			return errors.New("the leader has not handed over")
+		}
+		return nil
+	})
 }
 
 // partitionAndLosePower makes a leader lose power with WAL that no standby has. After a mere partition, it would archive that WAL

@@ -167,9 +167,9 @@ func (m *machine) losePowerKeeping(journal bool) error {
 	return m.awaitOff()
 }
 
-// shutDown turns the machine off gracefully.
-func (m *machine) shutDown() error {
-	_ = m.run("systemctl", "poweroff") // It may be killed before it exits.
+// shutDown turns the machine off gracefully. The verb is poweroff or reboot; either ends its namespaces.
+func (m *machine) shutDown(verb string) error {
+	_ = m.run("systemctl", verb) // It may be killed before it exits.
 	return m.awaitOff()
 }
 
