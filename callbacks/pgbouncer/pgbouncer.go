@@ -157,7 +157,10 @@ func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
 		return err
 	}
 	defer c.Close()
-	wasPaused, err := c.Resume()
+	wasPaused, err := c.IsPaused()
+	if wasPaused || err != nil {
+		wasPaused, err = c.Resume()
+	}
 	if err != nil || wasPaused || b.alreadyResumedFor(e) || e.Action != callbacks.OnRoleChange {
 		return err
 	}

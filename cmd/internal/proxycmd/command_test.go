@@ -56,6 +56,8 @@ func TestInvalidOptions(t *testing.T) {
 		url + "--ca-file " + file:                 "no certificate",
 		url + "--cert-file " + file:               "--cert-file and --key-file",
 		url + "--hold 0s":                         "--hold is 0s",
+		url + "--pool-size 5":                     "--pool-size requires --pool",
+		url + "--pool":                            "requires --ca-file",
 		url + "--site east":                       "--site requires --read-listen",
 		url + "--read-listen :0 --max-lag 0":      `--max-lag is "0"`,
 		url + "--read-listen :0 --max-lag 5s":     `--max-lag is "5s"`,

@@ -130,11 +130,8 @@ func (c *Console) IsPaused() (bool, error) {
 	}), err
 }
 
-// Resume resumes the pooler and reports whether it was paused.
+// Resume resumes the pooler and reports whether it was paused. If it was not, PgBouncer logs an error.
 func (c *Console) Resume() (wasPaused bool, err error) {
-	if paused, err := c.IsPaused(); err == nil && !paused {
-		return false, nil // a redundant RESUME would log an error in PgBouncer
-	}
 	_, err = c.Query("RESUME", ResponseTimeout)
 	if err != nil && strings.Contains(err.Error(), "not paused") {
 		return false, nil

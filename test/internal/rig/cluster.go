@@ -5,8 +5,10 @@ package rig
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -154,10 +156,37 @@ func (c *Cluster) StartAll() time.Duration {
 	return c.AwaitHealthy(settleTimeout)
 }
 
-// AwaitHealthy waits until the cluster is healthy, and returns how long that took.
+// AwaitHealthy waits until the cluster is healthy, and returns how long that took. A timeout is reported with the state of each node,
+// because the logs that follow are long enough to be truncated.
 func (c *Cluster) AwaitHealthy(within time.Duration) time.Duration {
 	c.T.Helper()
-	return Eventually(c.T, within, "one primary and all others streaming", c.Healthy)
+	began := time.Now()
+	if !Await(within, c.Healthy) {
+		c.T.Fatalf("timed out after %v waiting for: one primary and all others streaming\n%s", within, c.describeNodes())
+	}
+	return time.Since(began)
+}
+
+// describeNodes returns each node's last decision and, unless it is healthy, the end of its logs.
+func (c *Cluster) describeNodes() string {
+	var b strings.Builder
+	for _, d := range c.Nodes {
+		_, body := d.Get("/patroni")
+		own, _ := body["pgregent"].(map[string]any)
+		fmt.Fprintf(&b, "%s: %v, %v, %v: %v\n", d.Name, body["role"], body["state"], body["replication_state"], own["detail"])
+		if d.IsPrimary() || d.IsStreaming() {
+			continue
+		}
+		for _, path := range []string{d.LogPath(), d.ServerLogPath()} {
+			text, _ := os.ReadFile(path)
+			lines := strings.SplitAfter(string(text), "\n")
+			b.WriteString(strings.Join(lines[max(0, len(lines)-15):], ""))
+		}
+	}
+	if e, ok := c.Store.(*Embedded); ok {
+		fmt.Fprintf(&b, "every member of the embedded DCS votes: %v", e.allVote())
+	}
+	return b.String()
 }
 
 // OtherNodes returns all nodes except d.

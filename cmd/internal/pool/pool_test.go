@@ -1,0 +1,299 @@
+//go:build linux
+
+package pool
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/pg/bouncer"
+	"github.com/pgregent/pgregent/internal/security/pki"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+func TestMain(m *testing.M) { os.Exit(pgtest.Main(m)) }
+
+const (
+	patience = time.Minute
+	password = `it's "quoted"`
+)
+
+// scriptedCluster reports the topology that a test sets.
+type scriptedCluster struct {
+	isPaused atomic.Bool
+
+	mu       sync.Mutex
+	topology proxy.Topology
+	outdated chan struct{}
+}
+
+func (c *scriptedCluster) SetPaused(paused bool) { c.isPaused.Store(paused) }
+
+func (c *scriptedCluster) Topology() (proxy.Topology, <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.topology, c.outdated
+}
+
+func (c *scriptedCluster) change(f func(*proxy.Topology)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f(&c.topology)
+	close(c.outdated)
+	c.outdated = make(chan struct{})
+}
+
+// testbed is a pool in front of a real server.
+type testbed struct {
+	*Pool
+	t       *testing.T
+	cluster *scriptedCluster
+	logFile string
+}
+
+func newCA(t *testing.T) pki.Secrets {
+	secrets, err := pki.NewSecrets("demo")
+	require.NoError(t, err)
+	return secrets
+}
+
+// startServer starts PostgreSQL with the superuser app and a member's certificate, and returns its port and the CA.
+func startServer(t *testing.T) (port int, ca string) {
+	secrets, certs := newCA(t), pki.Dir(t.TempDir())
+	authority, err := secrets.Authority()
+	require.NoError(t, err)
+	require.NoError(t, certs.SaveSecrets(secrets))
+	require.NoError(t, certs.ReissueCertificate(authority, pki.Identity{Name: "pg1"}, time.Hour))
+	bin, data := pgtest.BinDir(t, "15"), t.TempDir()
+	initdb := exec.Command(filepath.Join(bin, "initdb"), "-N", "-U", "app", "-A", "scram-sha-256", "--pwfile", writeFile(t, password), data)
+	output, err := initdb.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	port = pgtest.FreePort(t)
+	pgtest.Start(t, postgres.Command{Path: filepath.Join(bin, "postgres"), Dir: data, Args: []string{"-D", data, "-F", "-l", "-k", "",
+		"-p", strconv.Itoa(port), "--ssl-cert-file=" + certs.CertPath(), "--ssl-key-file=" + certs.KeyPath()}})
+	require.Eventually(t, func() bool {
+		return exec.Command(filepath.Join(bin, "pg_isready"), "-h", "127.0.0.1", "-p", strconv.Itoa(port)).Run() == nil
+	}, patience, 10*time.Millisecond)
+	return port, secrets.CACert
+}
+
+func writeFile(t *testing.T, text string) string {
+	path := filepath.Join(t.TempDir(), "file")
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+func newConfig(t *testing.T, program string, port int, ca string) Config {
+	cluster := &scriptedCluster{outdated: make(chan struct{}),
+		topology: proxy.Topology{Primary: proxy.Server{Name: "pg1", Address: "pg1:5432"}, CACertificates: ca}}
+	return Config{Program: program, Listen: fmt.Sprintf("127.0.0.1:%d", pgtest.FreePort(t)), Size: 5, User: "app", Password: password,
+		ServerPort: port, Hold: patience, Cluster: cluster, Log: slog.New(slog.DiscardHandler)}
+}
+
+func start(t *testing.T, c Config) *testbed {
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+	c.Log = slog.New(slog.NewTextHandler(log, nil))
+	b := &testbed{t: t, cluster: c.Cluster.(*scriptedCluster), logFile: log.Name()}
+	b.Pool, err = Start(t.Context(), c)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		b.Close()
+		_ = log.Close()
+		t.Log(b.log())
+	})
+	return b
+}
+
+func (b *testbed) log() string {
+	text, _ := os.ReadFile(b.logFile)
+	return string(text)
+}
+
+func (b *testbed) eventually(what string, condition func() bool) {
+	b.t.Helper()
+	require.Eventually(b.t, condition, patience, 5*time.Millisecond, what)
+}
+
+// connect uses the settings that the pool prints for pgx.
+func (b *testbed) connect(password string, timeout time.Duration) (*pgx.Conn, error) {
+	line := strings.Split(b.DriverSettings(), "\n")[1]
+	config, err := pgx.ParseConfig(strings.TrimPrefix(line, "pgx") + " user=app dbname=postgres")
+	require.NoError(b.t, err)
+	config.Password, config.ConnectTimeout = password, timeout
+	conn, err := pgx.ConnectConfig(b.t.Context(), config)
+	if err == nil {
+		b.t.Cleanup(func() { _ = conn.Close(context.Background()) })
+	}
+	return conn, err
+}
+
+func (b *testbed) mustConnect() *pgx.Conn {
+	conn, err := b.connect(password, patience)
+	require.NoError(b.t, err)
+	return conn
+}
+
+// query runs a prepared statement in the background.
+func (b *testbed) query(conn *pgx.Conn) <-chan error {
+	done := make(chan error, 1)
+	go func() {
+		ctx, cancel := context.WithTimeout(b.t.Context(), patience)
+		defer cancel()
+		_, err := conn.Exec(ctx, "SELECT $1::int", 1)
+		done <- err
+	}()
+	return done
+}
+
+// awaitCount waits until a column of SHOW POOLS has the given value for the application.
+func (b *testbed) awaitCount(column, want string) {
+	b.eventually(column+" is "+want, func() (isReached bool) {
+		_ = b.command(b.t.Context(), func(c *bouncer.Console) error {
+			pools, err := c.Query("SHOW POOLS", patience)
+			isReached = slices.ContainsFunc(pools, func(p map[string]string) bool { return p["user"] == "app" && p[column] == want })
+			return err
+		})
+		return isReached
+	})
+}
+
+func TestPool(t *testing.T) {
+	port, ca := startServer(t)
+	for _, variable := range []string{"PGREGENT_PGBOUNCER_SYSTEM", "PGREGENT_PGBOUNCER"} {
+		for name, test := range map[string]func(*testing.T, Config){
+			"cutover": testCutover, "endless cutover": testEndlessCutover, "logins": testLogins, "certificates": testCertificates,
+			"crash": testCrash,
+		} {
+			t.Run(variable+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				if os.Getenv(variable) == "" {
+					pgtest.SkipOrFail(t, "PgBouncer (.ci/deps installs it)")
+				}
+				test(t, newConfig(t, os.Getenv(variable), port, ca))
+			})
+		}
+	}
+}
+
+func testCutover(t *testing.T, c Config) {
+	b := start(t, c)
+	open, next := b.mustConnect(), b.mustConnect()
+	tx, err := open.Begin(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, <-b.query(next))
+	b.awaitCount("sv_idle", "1")
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
+	b.awaitCount("sv_idle", "0") // The pause closes idle server connections.
+	require.NoError(t, <-b.query(open))
+	require.False(t, b.cluster.isPaused.Load(), "a transaction is open")
+	require.NoError(t, tx.Commit(t.Context()))
+	b.eventually("the pause is acknowledged", b.cluster.isPaused.Load)
+
+	held := b.query(next)
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover, t.Primary = false, proxy.Server{} })
+	b.awaitCount("cl_waiting", "1")
+	require.Empty(t, held)
+	b.cluster.change(func(t *proxy.Topology) { t.Primary = proxy.Server{Name: "pg2", Address: "pg2:5432"} })
+	require.NoError(t, <-held, "the statement must not depend on its earlier server connection")
+	require.False(t, b.cluster.isPaused.Load())
+	require.NotContains(t, b.log(), "WARN")
+}
+
+func testEndlessCutover(t *testing.T, c Config) {
+	c.Hold = time.Second
+	b := start(t, c)
+	conn := b.mustConnect()
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
+	b.eventually("the pool gives up", func() bool { return strings.Contains(b.log(), "takes longer than --hold") })
+	require.NoError(t, <-b.query(conn))
+	require.False(t, b.cluster.isPaused.Load())
+}
+
+func testLogins(t *testing.T, c Config) {
+	c.User, c.Password, c.UsersFile = "", "", writeFile(t, authFileLine("app", "outdated"))
+	b := start(t, c)
+	_, err := b.connect(password, patience)
+	require.ErrorContains(t, err, "authentication failed")
+	require.NoError(t, os.WriteFile(c.UsersFile, []byte("; a comment\n"+authFileLine("app", password)), 0o600))
+	b.eventually("the new password works", func() bool { _, err := b.connect(password, patience); return err == nil })
+
+	require.NoError(t, os.WriteFile(c.UsersFile, []byte("app "+password), 0o600))
+	b.eventually("the invalid file is reported", func() bool { return strings.Contains(b.log(), "line 1 of") })
+	require.NoError(t, <-b.query(b.mustConnect()))
+	require.NotContains(t, b.log(), "quoted")
+}
+
+func testCertificates(t *testing.T, c Config) {
+	var ca string
+	c.Cluster.(*scriptedCluster).change(func(next *proxy.Topology) { ca, next.CACertificates = next.CACertificates, newCA(t).CACert })
+	b := start(t, c)
+	b.eventually("the server is refused", func() bool {
+		_, err := b.connect(password, 200*time.Millisecond)
+		require.Error(t, err)
+		return strings.Contains(b.log(), "certificate verify failed")
+	})
+	b.cluster.change(func(t *proxy.Topology) { t.CACertificates += ca })
+	b.eventually("the new CA is trusted", func() bool { _, err := b.connect(password, time.Second); return err == nil })
+}
+
+func testCrash(t *testing.T, c Config) {
+	b := start(t, c)
+	killed := 0
+	for _, pid := range osproc.PIDs() {
+		ini, _ := os.ReadFile(filepath.Join(osproc.ProcPath(pid, "cwd"), iniFile))
+		if strings.Contains(string(ini), fmt.Sprintf("listen_port = %d\n", b.address.Port())) {
+			require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
+			killed++
+		}
+	}
+	require.Equal(t, 1, killed)
+	b.eventually("PgBouncer runs again", func() bool { return strings.Count(b.log(), "pool is ready") == 2 })
+	require.NoError(t, <-b.query(b.mustConnect()))
+}
+
+//make:test
+func TestInvalidConfig(t *testing.T) {
+	// This program is enough for every error that does not come from PgBouncer.
+	failing := writeFile(t, "#!/bin/sh\n[ $1 = --version ] && exec echo PgBouncer 1.18.0\necho '[1] FATAL no reason' >&2; exit 1\n")
+	require.NoError(t, os.Chmod(failing, 0o700))
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer func() { _ = taken.Close() }()
+	for want, change := range map[string]func(*Config){
+		"install the package pgbouncer":     func(c *Config) { c.Program = "/nonexistent/pgbouncer" },
+		"does not report a version":         func(c *Config) { c.Program = "true" },
+		"specify a loopback address":        func(c *Config) { c.Listen = "0.0.0.0:5432" },
+		"specify a free port":               func(c *Config) { c.Listen = taken.Addr().String() },
+		"--pool-size is 0":                  func(c *Config) { c.Size = 0 },
+		"set PGUSER and PGPASSWORD":         func(c *Config) { c.Password = "" },
+		"contains a line break":             func(c *Config) { c.Password = "a\nb" },
+		"line 2 of":                         func(c *Config) { c.UsersFile = writeFile(t, "\"a\" \"b\"\napp:secret\n") },
+		"(exit status 1): FATAL no reason":  func(*Config) {},
+		"make sure that the token is valid": func(c *Config) { *c = newConfig(t, failing, 1, ""); c.Hold = time.Millisecond },
+	} {
+		c := newConfig(t, failing, 1, "a certificate")
+		change(&c)
+		_, err := Start(t.Context(), c)
+		require.ErrorContains(t, err, want)
+	}
+}
