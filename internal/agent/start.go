@@ -153,7 +153,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	n.tracer.StartPhase(api.StepAwaitConnections)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
-		n.writeTracker.RecordWritesStarted(begun, n.host.Now())
+		n.writeTracker.RecordPrimaryStarted(begun, n.host.Now())
 	}
 	return err
 }

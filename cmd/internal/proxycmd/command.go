@@ -100,7 +100,7 @@ func Command(version string) *cobra.Command {
 	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
 	f.DurationVar(&o.proxy.ReadDrainTimeout, "read-drain-timeout", topology.DefaultReadDrainTimeout,
-		"how long a running query may continue on a standby that no longer qualifies")
+		"how long a running query may continue on an excluded standby")
 	f.StringVar(&o.proxy.Site, "site", "", "prefer the standbys in the site with this `name`")
 	f.BoolVar(&o.proxy.ReadFallback, "read-fallback", false, "send reads to the primary while no standby qualifies")
 	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,

@@ -15,6 +15,7 @@ type WriteTracker struct {
 	confirmedAt        time.Duration     // when acceptsWrites was last confirmed
 	isDown             bool              // that confirmation found no server, as opposed to one that rejects writes
 	stopRequestedAt    time.Duration     // time of a pending stop request, or 0
+	exitedAt           time.Duration     // when the guard last reported an exit
 	isStopDelayed      bool              // the server has responded after a stop request, which may still reach it
 	watchedUntil       time.Duration     // until when a watch on the processes replaces polling; 0 if there is none
 	pendingTransitions []writeTransition // not yet drained, oldest first
@@ -85,7 +86,18 @@ func (s *WriteTracker) RecordStopRequest(now time.Duration) {
 }
 
 // RecordExit records that the server has exited.
-func (s *WriteTracker) RecordExit(now time.Duration) { s.recordWritesStopped(now, true) }
+func (s *WriteTracker) RecordExit(now time.Duration) {
+	s.exitedAt = now
+	s.recordWritesStopped(now, true)
+}
+
+// RecordPrimaryStarted is RecordWritesStarted for a server that was started at begun. If that server has exited since, the one that
+// responds may be a standby that someone else has started, so only an observation can tell.
+func (s *WriteTracker) RecordPrimaryStarted(begun, now time.Duration) {
+	if s.exitedAt <= begun {
+		s.RecordWritesStarted(begun, now)
+	}
+}
 
 func (s *WriteTracker) recordWritesStopped(now time.Duration, isDown bool) {
 	s.EndExitWatch(now)
