@@ -43,12 +43,13 @@ func TestCutover(t *testing.T) {
 	// Another holder of the token cannot acknowledge for this pool, even with its ID and a stream of its own.
 	other := m.proxies.Add(health.Proxy{ID: unpaused[0].ID}, true)
 	for _, id := range []string{"1", ".1", other.CutoverID(1)} {
-		response := get(t, m.api, topology.Path+"?proxy="+unpaused[0].ID+"&paused="+id, topology.Authorization(token))
+		response := get(t, m.api, topology.Path+"?proxy="+unpaused[0].ID+"&primary=forged&paused="+id, topology.Authorization(token))
 		require.Equal(t, http.StatusOK, response.Code)
 		require.NotContains(t, response.Body.String(), "cutover")
 	}
 	other.Remove()
 	require.Len(t, m.proxies.UnpausedPools(1), 1)
+	require.NotEqual(t, "forged", m.proxies.UnpausedPools(1)[0].Primary)
 
 	pooled.SetPaused(true)
 	require.Eventually(t, func() bool { return len(m.proxies.UnpausedPools(1)) == 0 }, time.Minute, time.Millisecond)

@@ -34,6 +34,6 @@ func (n *Node) pausePools(ctx context.Context, timeout time.Duration) {
 	}
 	for _, p := range unpaused[:min(len(unpaused), maxLoggedPools)] {
 		n.log.Warn("a pool has not confirmed its pause; its open transactions may fail", "proxy", p.Name, "address", p.Address,
-			"timeout", timeout)
+			"timeout", timeout, "unconfirmed_pools", len(unpaused))
 	}
 }

@@ -2,6 +2,8 @@ package rest
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -54,8 +56,12 @@ func (x *exchange) callingProxy() health.Proxy {
 		return redact.ReplaceUnprintable(strings.ToValidUTF8(value[:min(len(value), maxProxyFieldLength)], ""))
 	}
 	address, _, _ := net.SplitHostPort(x.req.RemoteAddr)
-	return health.Proxy{ID: field(topology.ParamID), Name: field(topology.ParamName), Address: address,
-		Primary: field(topology.ParamPrimary)}
+	proxy := health.Proxy{Name: field(topology.ParamName), Address: address, Primary: field(topology.ParamPrimary)}
+	// Reports show only a digest, so that their readers cannot check in for another proxy.
+	if id := query.Get(topology.ParamID); id != "" {
+		proxy.ID = fmt.Sprintf("%.8x", sha256.Sum256([]byte(id)))
+	}
+	return proxy
 }
 
 // hasProxyToken reports whether the request is one for the topology with a proxy token, which getTopology verifies. To every

@@ -23,7 +23,8 @@ func TestProxyDescriptionIsPrintable(t *testing.T) {
 		query := url.Values{topology.ParamID: {given}, topology.ParamName: {given}, topology.ParamPrimary: {given}}
 		x := &exchange{req: httptest.NewRequestWithContext(t.Context(), http.MethodGet, topology.Path+"?"+query.Encode(), nil)}
 		got := x.callingProxy()
-		require.Equal(t, []string{want, want, want}, []string{got.ID, got.Name, got.Primary})
+		require.Equal(t, []string{want, want}, []string{got.Name, got.Primary})
+		require.Regexp(t, "^[0-9a-f]{16}$", got.ID)
 	}
 }
 

@@ -1,13 +1,17 @@
 package pool
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,32 +64,55 @@ func (c Config) validate() (netip.AddrPort, error) {
 	case strings.ContainsAny(c.User+c.Password, "\r\n"):
 		return address, errors.New("PGUSER or PGPASSWORD contains a line break, which PgBouncer does not support; remove it")
 	}
-	_, err := c.users()
+	_, err := c.logins()
 	return address, err
 }
 
-// users returns the logins of the application in the format of auth_file.
-func (c Config) users() (text string, err error) {
+// logins returns the application's passwords by user.
+func (c Config) logins() (map[string]string, error) {
+	passwords := map[string]string{}
 	if c.Password != "" {
-		text = authFileLine(c.User, c.Password)
+		passwords[c.User] = c.Password
 	}
-	if c.UsersFile == "" {
-		return text, nil
-	}
-	file, err := os.ReadFile(c.UsersFile)
-	if err != nil {
-		return "", fmt.Errorf("--pool-users: %w", err)
-	}
-	for i, line := range strings.Split(string(file), "\n") {
-		// PgBouncer would silently ignore such a line and all that follow it. The error omits it, because it may hold a password.
-		if !authFileLinePattern.MatchString(line) {
-			return "", fmt.Errorf(`--pool-users: line %d of %s is invalid, expected "user" "password"`, i+1, c.UsersFile)
+	if c.UsersFile != "" {
+		file, err := os.ReadFile(c.UsersFile)
+		if err != nil {
+			return nil, fmt.Errorf("--pool-users: %w", err)
+		}
+		for i, line := range strings.Split(string(file), "\n") {
+			fields := authFileLinePattern.FindStringSubmatch(line)
+			switch {
+			case fields == nil: // The error omits the line, which may hold a password.
+				return nil, fmt.Errorf(`--pool-users: line %d of %s is invalid, expected "user" "password"`, i+1, c.UsersFile)
+			case fields[1] != "":
+				passwords[strings.ReplaceAll(fields[1], `""`, `"`)] = strings.ReplaceAll(fields[2], `""`, `"`)
+			}
 		}
 	}
-	return text + string(file), nil
+	if passwords[adminUser] != "" {
+		return nil, errors.New("the pool reserves the user name " + adminUser + "; give the application another role")
+	}
+	return passwords, nil
 }
 
-var authFileLinePattern = regexp.MustCompile(`^\s*(;.*|("[^"]*")+[ \t]+("[^"]*")+.*)?$`)
+// authFileLinePattern matches an empty line, a comment, or a user and a password that are not empty.
+var authFileLinePattern = regexp.MustCompile(`^\s*(?:;.*|"((?:[^"]|"")+)"[ \t]+"((?:[^"]|"")+)"(?:\s.*)?)?$`)
+
+// authFile returns the contents of PgBouncer's auth_file.
+func (p *process) authFile() (text string, err error) {
+	passwords, err := p.logins()
+	if err != nil {
+		return "", err
+	}
+	for user := range passwords {
+		p.users[user] = cmp.Or(p.users[user], rand.Text())
+	}
+	// Omitting a user does not make PgBouncer forget it, so one that was removed keeps a line, with a password that nobody knows.
+	for _, user := range slices.Sorted(maps.Keys(p.users)) {
+		text += authFileLine(user, cmp.Or(passwords[user], p.users[user]))
+	}
+	return text, nil
+}
 
 func authFileLine(user, password string) string {
 	quote := func(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
@@ -94,6 +121,7 @@ func authFileLine(user, password string) string {
 
 const (
 	iniFile   = "pgbouncer.ini"
+	socketDir = "console"
 	adminUser = "pgregent_pool"
 	// defaultQueryWait is PgBouncer's default for query_wait_timeout.
 	defaultQueryWait = 2 * time.Minute
@@ -106,7 +134,7 @@ const iniTemplate = `[databases]
 [pgbouncer]
 listen_addr = %s
 listen_port = %d
-unix_socket_dir =
+unix_socket_dir = ` + socketDir + `
 auth_type = scram-sha-256
 auth_file = users
 admin_users = ` + adminUser + `
@@ -127,9 +155,9 @@ log_disconnections = 0
 log_stats = 0
 `
 
-// writeFiles brings PgBouncer's files in dir up to date, and reports whether any has changed.
-func (p *Pool) writeFiles(dir string) (changed bool, err error) {
-	users, err := p.users()
+// writeFiles brings PgBouncer's files up to date, and reports whether any has changed.
+func (p *process) writeFiles() (changed bool, err error) {
+	users, err := p.authFile()
 	if err != nil {
 		return false, err
 	}
@@ -146,12 +174,12 @@ func (p *Pool) writeFiles(dir string) (changed bool, err error) {
 	if p.program.tracksPreparedStatements() {
 		ini += "max_prepared_statements = 200\n"
 	}
-	files := map[string]string{iniFile: ini, "ca.crt": string(cas), "users": authFileLine(adminUser, p.console.Password) + users}
+	files := map[string]string{iniFile: ini, "ca.crt": string(cas), "users": users}
 	for name, text := range files {
-		path := filepath.Join(dir, name)
+		path := filepath.Join(p.dir, name)
 		written, err := atomicfile.WriteIfChanged(path, []byte(text), 0o600)
-		if err == nil && written && p.program.account.UID != 0 {
-			err = os.Chown(path, int(p.program.account.UID), int(p.program.account.GID))
+		if err == nil && written {
+			err = p.program.giveOwnership(path)
 		}
 		if err != nil {
 			return false, err

@@ -5,23 +5,14 @@
 package pool
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
-	"net"
 	"net/netip"
-	"os"
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgregent/pgregent/ha/proxy"
-	"github.com/pgregent/pgregent/internal/pg/bouncer"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
-	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 const (
@@ -40,7 +31,6 @@ type Pool struct {
 	Config
 	address netip.AddrPort
 	program program
-	console *pgconn.Config
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -57,17 +47,6 @@ func Start(ctx context.Context, c Config) (*Pool, error) {
 	if p.program, err = findProgram(ctx, c.Program); err != nil {
 		return nil, err
 	}
-	// The console's password must not be sent to another program that listens there.
-	probe, err := net.Listen("tcp", p.address.String())
-	if err != nil {
-		return nil, fmt.Errorf("--listen: %w; specify a free port, such as 127.0.0.1:6543", err)
-	}
-	_ = probe.Close()
-	if p.console, err = pgconn.ParseConfig("postgres://" + adminUser + "@" + p.address.String() + "/pgbouncer?sslmode=disable"); err != nil {
-		return nil, err
-	}
-	// These come from the application's environment otherwise.
-	p.console.Password, p.console.RuntimeParams, p.console.ValidateConnect = rand.Text(), nil, nil
 	waiting, cancel := context.WithTimeout(ctx, c.Hold)
 	defer cancel()
 	if !p.await(waiting, func(t proxy.Topology) bool { return c.CAFile != "" || t.CACertificates != "" }) {
@@ -96,7 +75,7 @@ func (p *Pool) supervise(ctx context.Context, started chan<- error) {
 	var first sync.Once
 	for ctx.Err() == nil {
 		next := time.Now().Add(restartInterval)
-		err := p.serve(ctx, func() { first.Do(func() { started <- nil }) })
+		err := (&process{Pool: p}).serve(ctx, func() { first.Do(func() { started <- nil }) })
 		first.Do(func() { started <- err; p.stop() })
 		if ctx.Err() == nil {
 			p.Log.Error("the pool has stopped; starting it again", "error", err)
@@ -104,108 +83,6 @@ func (p *Pool) supervise(ctx context.Context, started chan<- error) {
 		}
 	}
 	first.Do(func() { started <- ctx.Err() })
-}
-
-// serve runs one PgBouncer process, calls ready when that accepts clients, and returns the reason for its end.
-func (p *Pool) serve(ctx context.Context, ready func()) error {
-	// systemd sets the variable to a directory in memory. Only the proxy may create files in dir, because it may be root.
-	dir, err := os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pgregent-pool")
-	if err != nil {
-		return fmt.Errorf("create the pool's directory: %w; set TMPDIR to a writable directory", err)
-	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	if _, err = p.writeFiles(dir); err == nil {
-		err = os.Chmod(dir, 0o711) //nolint:gosec // PgBouncer may have another account, and only that can read the files.
-	}
-	if err != nil {
-		return err
-	}
-
-	var process sync.WaitGroup
-	defer process.Wait()
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	process.Go(func() { end(p.program.run(ctx, dir, p.Log)) })
-	if err := p.command(ctx, func(*bouncer.Console) error { return nil }); err != nil {
-		return cmp.Or(context.Cause(ctx), err)
-	}
-	p.Log.Info("pool is ready", "address", p.address.String(), "pgbouncer", fmt.Sprintf("%d.%d", p.program.major, p.program.minor))
-	ready()
-	process.Go(func() { p.keepFilesCurrent(ctx, dir) })
-	for p.await(ctx, func(t proxy.Topology) bool { return t.Cutover }) {
-		if err := p.pauseForCutover(ctx); err != nil {
-			return cmp.Or(context.Cause(ctx), err) // The next process is not paused.
-		}
-	}
-	return context.Cause(ctx)
-}
-
-// pauseForCutover pauses the pool until the cutover is over. It fails if the pool may still be paused.
-func (p *Pool) pauseForCutover(ctx context.Context) error {
-	began := time.Now()
-	pause, err := bouncer.PreparePause(ctx, p.console)
-	if err == nil {
-		err = pause.Begin(topology.PauseTimeout)
-	}
-	pause.Close()
-	if err != nil {
-		p.Log.Warn("failed to drain the pool for a cutover", "error", err)
-	} else {
-		p.Cluster.SetPaused(true)
-		p.Log.Info("paused the pool for a cutover", "duration", time.Since(began).Round(time.Millisecond))
-	}
-
-	held, cancel := context.WithDeadline(ctx, began.Add(p.Hold))
-	defer cancel()
-	// A former primary refuses logins while it shuts down, and PgBouncer would pass that on to its clients.
-	isOver := p.await(held, func(t proxy.Topology) bool { return !t.Cutover && t.Primary.Address != "" })
-	p.Cluster.SetPaused(false)
-	if err := p.command(ctx, func(c *bouncer.Console) error { _, err := c.Resume(); return err }); err != nil {
-		return fmt.Errorf("resume PgBouncer: %w", err)
-	}
-	p.Log.Info("resumed the pool", "duration", time.Since(began).Round(time.Millisecond))
-	if !isOver {
-		p.Log.Warn("the cutover takes longer than --hold, so transactions may fail", "hold", p.Hold)
-		p.await(ctx, func(t proxy.Topology) bool { return !t.Cutover })
-	}
-	return nil
-}
-
-// keepFilesCurrent passes new logins and CA certificates to PgBouncer, until ctx is done.
-func (p *Pool) keepFilesCurrent(ctx context.Context, dir string) {
-	needsReload, logged := false, ""
-	for osproc.Sleep(ctx, refreshInterval) == nil {
-		changed, err := p.writeFiles(dir)
-		if needsReload = needsReload || changed; needsReload && err == nil {
-			err = p.command(ctx, func(c *bouncer.Console) error {
-				_, err := c.Query("RELOAD", bouncer.ResponseTimeout)
-				return err
-			})
-			needsReload = err != nil
-		}
-		if text := fmt.Sprint(err); text != logged {
-			logged = text
-			if err != nil {
-				p.Log.Warn("failed to update the pool's logins and CA certificates; it keeps the previous ones", "error", err)
-			}
-		}
-	}
-}
-
-// command calls f with a new session of the console, and repeats that until it succeeds or commandTimeout has passed.
-func (p *Pool) command(ctx context.Context, f func(*bouncer.Console) error) error {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	for {
-		c, err := bouncer.Open(ctx, p.console, commandTimeout)
-		if err == nil {
-			err = f(c)
-			c.Close()
-		}
-		if err == nil || osproc.Sleep(ctx, retryInterval) != nil {
-			return err
-		}
-	}
 }
 
 // await waits until the topology satisfies condition. It returns false if ctx is done first.

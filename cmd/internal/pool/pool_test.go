@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/proxy"
@@ -165,10 +167,32 @@ func (b *testbed) query(conn *pgx.Conn) <-chan error {
 	return done
 }
 
+// process returns the running PgBouncer, as far as its files describe it.
+func (b *testbed) process() *process {
+	dir, err := os.Readlink(osproc.ProcPath(b.pid(), "cwd"))
+	require.NoError(b.t, err)
+	logins, err := os.ReadFile(filepath.Join(dir, "users"))
+	require.NoError(b.t, err)
+	password := regexp.MustCompile(adminUser + `" "(.*)"`).FindSubmatch(logins)[1]
+	console, err := pgconn.ParseConfig(fmt.Sprintf("host=%s/%s port=%d user=%s password=%s dbname=pgbouncer", dir, socketDir,
+		b.address.Port(), adminUser, password))
+	require.NoError(b.t, err)
+	return &process{Pool: b.Pool, console: console}
+}
+
+func (b *testbed) pid() int {
+	pids := slices.DeleteFunc(osproc.PIDs(), func(pid int) bool {
+		ini, _ := os.ReadFile(filepath.Join(osproc.ProcPath(pid, "cwd"), iniFile))
+		return !strings.Contains(string(ini), fmt.Sprintf("listen_port = %d\n", b.address.Port()))
+	})
+	require.Len(b.t, pids, 1)
+	return pids[0]
+}
+
 // awaitCount waits until a column of SHOW POOLS has the given value for the application.
 func (b *testbed) awaitCount(column, want string) {
 	b.eventually(column+" is "+want, func() (isReached bool) {
-		_ = b.command(b.t.Context(), func(c *bouncer.Console) error {
+		_ = b.process().command(b.t.Context(), func(c *bouncer.Console) error {
 			pools, err := c.Query("SHOW POOLS", patience)
 			isReached = slices.ContainsFunc(pools, func(p map[string]string) bool { return p["user"] == "app" && p[column] == want })
 			return err
@@ -241,6 +265,12 @@ func testLogins(t *testing.T, c Config) {
 	b.eventually("the invalid file is reported", func() bool { return strings.Contains(b.log(), "line 1 of") })
 	require.NoError(t, <-b.query(b.mustConnect()))
 	require.NotContains(t, b.log(), "quoted")
+
+	require.NoError(t, os.WriteFile(c.UsersFile, []byte(authFileLine("other", "secret")), 0o600))
+	b.eventually("the removed login is refused", func() bool {
+		_, err := b.connect(password, patience)
+		return err != nil && strings.Contains(err.Error(), "authentication failed")
+	})
 }
 
 func testCertificates(t *testing.T, c Config) {
@@ -257,17 +287,24 @@ func testCertificates(t *testing.T, c Config) {
 }
 
 func testCrash(t *testing.T, c Config) {
+	c.UsersFile = writeFile(t, "")
 	b := start(t, c)
-	killed := 0
-	for _, pid := range osproc.PIDs() {
-		ini, _ := os.ReadFile(filepath.Join(osproc.ProcPath(pid, "cwd"), iniFile))
-		if strings.Contains(string(ini), fmt.Sprintf("listen_port = %d\n", b.address.Port())) {
-			require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-			killed++
-		}
-	}
-	require.Equal(t, 1, killed)
+	require.NoError(t, syscall.Kill(b.pid(), syscall.SIGKILL))
 	b.eventually("PgBouncer runs again", func() bool { return strings.Count(b.log(), "pool is ready") == 2 })
+	require.NoError(t, <-b.query(b.mustConnect()))
+
+	// Another program takes the port. It must get no login, and the pool must not report that it is ready.
+	require.NoError(t, os.Remove(c.UsersFile)) // No start succeeds until the test has the port.
+	require.NoError(t, syscall.Kill(b.pid(), syscall.SIGKILL))
+	var other net.Listener
+	b.eventually("the port is free", func() bool { other, _ = net.Listen("tcp", c.Listen); return other != nil })
+	require.NoError(t, os.WriteFile(c.UsersFile, nil, 0o600))
+	b.eventually("the port is reported", func() bool { return strings.Contains(b.log(), "specify a free port") })
+	require.NoError(t, other.(*net.TCPListener).SetDeadline(time.Now().Add(10*time.Millisecond)))
+	_, err := other.Accept()
+	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+	require.NoError(t, other.Close())
+	b.eventually("PgBouncer runs again", func() bool { return strings.Count(b.log(), "pool is ready") == 3 })
 	require.NoError(t, <-b.query(b.mustConnect()))
 }
 
@@ -288,6 +325,8 @@ func TestInvalidConfig(t *testing.T) {
 		"set PGUSER and PGPASSWORD":         func(c *Config) { c.Password = "" },
 		"contains a line break":             func(c *Config) { c.Password = "a\nb" },
 		"line 2 of":                         func(c *Config) { c.UsersFile = writeFile(t, "\"a\" \"b\"\napp:secret\n") },
+		"line 1 of":                         func(c *Config) { c.UsersFile = writeFile(t, `"app" ""`) },
+		"reserves the user name":            func(c *Config) { c.User = adminUser },
 		"(exit status 1): FATAL no reason":  func(*Config) {},
 		"make sure that the token is valid": func(c *Config) { *c = newConfig(t, failing, 1, ""); c.Hold = time.Millisecond },
 	} {

@@ -14,6 +14,9 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
@@ -66,6 +69,14 @@ func unprivilegedAccount() (osproc.Attr, error) {
 		"run the proxy as another user")
 }
 
+// giveOwnership makes PgBouncer's account the owner of a file that the proxy has created.
+func (p program) giveOwnership(path string) error {
+	if p.account.UID == 0 {
+		return nil
+	}
+	return os.Chown(path, int(p.account.UID), int(p.account.GID))
+}
+
 // tracksPreparedStatements reports whether named prepared statements work in transaction mode.
 func (p program) tracksPreparedStatements() bool { return p.major > 1 || p.minor >= 21 }
 
@@ -89,6 +100,7 @@ func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
 		return fmt.Errorf("start PgBouncer: %w", err)
 	}
 	lastProblem := "it logged no error"
+	limit := rate.Sometimes{First: 20, Interval: time.Second} // Any local user can make PgBouncer log a failed login.
 	for lines := bufio.NewScanner(output); lines.Scan(); {
 		// A line has the form "time [pid] LEVEL message". The level LOG describes every pause and every session of the console.
 		_, message, found := strings.Cut(lines.Text(), "] ")
@@ -97,7 +109,7 @@ func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
 		}
 		if !strings.HasPrefix(message, "LOG ") {
 			lastProblem = message
-			log.Warn("PgBouncer reports a problem", "message", message)
+			limit.Do(func() { log.Warn("PgBouncer reports a problem", "message", message) })
 		}
 	}
 	_ = cmd.Wait()

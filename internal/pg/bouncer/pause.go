@@ -73,6 +73,12 @@ func (p Pause) Begin(timeout time.Duration) error {
 	return unresponsiveError(err)
 }
 
+// End resumes the pooler.
+func (p Pause) End() error {
+	_, err := p.monitorConn.Resume()
+	return err
+}
+
 func unresponsiveError(err error) error {
 	return fmt.Errorf("stopped responding, so its clients may notice the demotion: %w", err)
 }

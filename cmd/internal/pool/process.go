@@ -1,0 +1,158 @@
+package pool
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/pg/bouncer"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/wire/topology"
+)
+
+// process is one run of PgBouncer.
+type process struct {
+	*Pool
+	dir     string // its working directory
+	console *pgconn.Config
+	users   map[string]string // a random password for each user that it has known
+}
+
+// serve runs PgBouncer, calls ready when that accepts clients, and returns the reason for its end.
+func (p *process) serve(ctx context.Context, ready func()) error {
+	// systemd sets the variable to a directory in memory.
+	var err error
+	if p.dir, err = os.MkdirTemp(os.Getenv("RUNTIME_DIRECTORY"), "pgregent-pool"); err != nil {
+		return fmt.Errorf("create the pool's directory: %w; set TMPDIR to a writable directory", err)
+	}
+	defer func() { _ = os.RemoveAll(p.dir) }()
+	if err := p.prepare(); err != nil {
+		return err
+	}
+
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	running.Go(func() { end(p.program.run(ctx, p.dir, p.Log)) })
+	if err := p.command(ctx, func(*bouncer.Console) error { return nil }); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	p.Log.Info("pool is ready", "address", p.address.String(), "pgbouncer", fmt.Sprintf("%d.%d", p.program.major, p.program.minor))
+	ready()
+	running.Go(func() { p.keepFilesCurrent(ctx) })
+	for p.await(ctx, func(t proxy.Topology) bool { return t.Cutover }) {
+		if err := p.pauseForCutover(ctx); err != nil {
+			return cmp.Or(context.Cause(ctx), err) // The next process is not paused.
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// prepare tests the port, and creates PgBouncer's files and the directory of its console's socket.
+func (p *process) prepare() error {
+	// PgBouncer would start with only its Unix socket, and leave the application to whichever program has the port.
+	probe, err := net.Listen("tcp", p.address.String())
+	if err != nil {
+		return fmt.Errorf("--listen: %w; specify a free port, such as 127.0.0.1:6543", err)
+	}
+	_ = probe.Close()
+	// The console's password goes only to this socket, because any local user could listen on the port after PgBouncer has exited.
+	sockets := filepath.Join(p.dir, socketDir)
+	query := url.Values{"host": {sockets}, "port": {strconv.Itoa(int(p.address.Port()))}, "user": {adminUser}}
+	if p.console, err = pgconn.ParseConfig("postgres:///pgbouncer?" + query.Encode()); err != nil {
+		return err
+	}
+	// These would otherwise come from the application's variables in the environment.
+	p.console.Password, p.console.RuntimeParams, p.console.ValidateConnect = rand.Text(), nil, nil
+	p.users = map[string]string{adminUser: p.console.Password}
+	_, err = p.writeFiles()
+	// The proxy may be root, so PgBouncer's account must not be able to replace the files that it writes.
+	return errors.Join(err, os.Mkdir(sockets, 0o700), p.program.giveOwnership(sockets), os.Chmod(p.dir, 0o711))
+}
+
+// pauseForCutover pauses the pool until the cutover is over. It fails if the pool may still be paused.
+func (p *process) pauseForCutover(ctx context.Context) error {
+	began := time.Now()
+	isWithdrawn := func(t proxy.Topology) bool { return !t.Cutover }
+	pause, err := bouncer.PreparePause(ctx, p.console)
+	defer pause.Close()
+	if err != nil {
+		p.Log.Warn("failed to pause the pool for a cutover", "error", err)
+		p.await(ctx, isWithdrawn)
+		return nil
+	}
+	if err := pause.Begin(topology.PauseTimeout); err != nil {
+		p.Log.Warn("failed to drain the pool for a cutover", "error", err)
+	} else {
+		p.Cluster.SetPaused(true)
+		p.Log.Info("paused the pool for a cutover", "duration", time.Since(began).Round(time.Millisecond))
+	}
+
+	held, cancel := context.WithDeadline(ctx, began.Add(p.Hold))
+	defer cancel()
+	// A former primary refuses logins while it shuts down, and PgBouncer would pass that on to its clients.
+	isOver := p.await(held, func(t proxy.Topology) bool { return !t.Cutover && t.Primary.Address != "" })
+	p.Cluster.SetPaused(false)
+	// The open session comes first, because PgBouncer may have no descriptor left for another.
+	if pause.End() != nil {
+		if err := p.command(ctx, func(c *bouncer.Console) error { _, err := c.Resume(); return err }); err != nil {
+			return fmt.Errorf("resume PgBouncer: %w", err)
+		}
+	}
+	p.Log.Info("resumed the pool", "duration", time.Since(began).Round(time.Millisecond))
+	if !isOver {
+		p.Log.Warn("the cutover takes longer than --hold, so transactions may fail", "hold", p.Hold)
+		p.await(ctx, isWithdrawn)
+	}
+	return nil
+}
+
+// keepFilesCurrent passes new logins and CA certificates to PgBouncer, until ctx is done.
+func (p *process) keepFilesCurrent(ctx context.Context) {
+	needsReload, logged := false, ""
+	for osproc.Sleep(ctx, refreshInterval) == nil {
+		changed, err := p.writeFiles()
+		if needsReload = needsReload || changed; needsReload && err == nil {
+			err = p.command(ctx, func(c *bouncer.Console) error {
+				_, err := c.Query("RELOAD", bouncer.ResponseTimeout)
+				return err
+			})
+			needsReload = err != nil
+		}
+		if text := fmt.Sprint(err); text != logged {
+			logged = text
+			if err != nil {
+				p.Log.Warn("failed to update the pool's logins and CA certificates; it keeps the previous ones", "error", err)
+			}
+		}
+	}
+}
+
+// command calls f with a new session of the console, and repeats that until it succeeds or commandTimeout has passed.
+func (p *process) command(ctx context.Context, f func(*bouncer.Console) error) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	for {
+		c, err := bouncer.Open(ctx, p.console, commandTimeout)
+		if err == nil {
+			err = f(c)
+			c.Close()
+		}
+		if err == nil || osproc.Sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
+}
