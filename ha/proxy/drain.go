@@ -108,16 +108,16 @@ func (r *router) whyExcluded(b *backend) string {
 	return "another standby is preferred"
 }
 
-// logHold logs why read connections are held, once until the targets change.
+// logHold logs why read connections are held or refused, once until the targets change.
 func (r *router) logHold() {
-	if r.route != Read || r.holdLogged {
+	if r.route != Read || r.holdLogged || len(r.targets) > 0 {
 		return
 	}
 	r.holdLogged = true
 	if len(r.backends) == 0 {
-		r.log.Warn("holding new connections", "reason", "the cluster offers no server for reads")
+		r.log.Warn("no server qualifies for new connections", "reason", "the cluster offers no server for reads")
 	}
 	for _, b := range r.backends {
-		r.log.Warn("holding new connections", "member", b.server.Name, "reason", r.whyExcluded(b))
+		r.log.Warn("no server qualifies for new connections", "member", b.server.Name, "reason", r.whyExcluded(b))
 	}
 }

@@ -111,6 +111,9 @@ func (r *router) listenAgain(address string) *net.TCPListener {
 	if r.ctx.Err() != nil {
 		return nil
 	}
+	r.mu.Lock()
+	r.logHold()
+	r.mu.Unlock()
 	r.log.Warn("stopped listening because no server is available", "address", address)
 	logged := false
 	for {
