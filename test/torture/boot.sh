@@ -17,10 +17,11 @@ mount -t tmpfs tmpfs run
 mount -t tmpfs -o mode=755 tmpfs dev # no consoles
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/ptmx dev
 
-# The journal is copied to a shared directory, because a power loss would drop its end.
+# The journal is copied to a shared directory, because a power loss would drop its end. The copy continues during a shutdown.
 mkdir -p run/systemd/system/multi-user.target.wants run/systemd/journald.conf.d
 printf '%s\n' '[Journal]' 'Storage=volatile' 'RateLimitBurst=0' >run/systemd/journald.conf.d/torture.conf
-printf '%s\n' '[Service]' 'ExecStart=journalctl --follow --no-tail --output=short-precise' \
+printf '%s\n' '[Unit]' 'DefaultDependencies=no' 'After=systemd-journald.service' \
+	'[Service]' 'ExecStart=journalctl --follow --no-tail --output=short-precise' \
 	'StandardOutput=append:/mnt/report/%H.log' >run/systemd/system/copy-journal.service
 ln -s ../copy-journal.service run/systemd/system/multi-user.target.wants/
 
