@@ -43,7 +43,7 @@ type Member struct {
 	Learner bool `json:"learner,omitempty"`
 	Witness bool `json:"witness,omitempty"`
 
-	// Only ListMembers sets the remaining fields.
+	// Only ListMembers and QueryHealth set the remaining fields.
 
 	// Reachable reports whether the member responded. One that was started without a quorum does not.
 	Reachable bool `json:"-"`
@@ -147,12 +147,17 @@ func ListMembers(ctx context.Context, c Config) (Members, error) {
 			return nil, errors.Join(err, readErr)
 		}
 	}
+	members.QueryHealth(ctx, c)
+	return members, nil
+}
+
+// QueryHealth asks all members concurrently for their status, and sets the fields that describe their health.
+func (ms Members) QueryHealth(ctx context.Context, c Config) {
 	var wg sync.WaitGroup
-	for i := range members {
-		wg.Go(func() { members[i].queryStatus(ctx, c) })
+	for i := range ms {
+		wg.Go(func() { ms[i].queryStatus(ctx, c) })
 	}
 	wg.Wait()
-	return members, nil
 }
 
 func currentMembers(ctx context.Context, c Config) (Members, error) {

@@ -136,6 +136,7 @@ func (m *member) serve(ctx context.Context, finishStart func() error) error {
 	m.servingSince = time.Now()
 	m.log.Info("etcd member is serving clients", zap.Stringer("member_id", m.etcd.MemberID()), zap.Stringer("cluster_id", m.etcd.Cluster().ID()),
 		zap.Bool("learner", m.isLearner()))
+	m.etcd.GoAttach(func() { m.monitorRaftLeaderOnPrimary(ctx) })
 	m.maintain(ctx)
 	return nil
 }
