@@ -2,18 +2,14 @@ package clients
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -70,49 +66,17 @@ func sum(values []float64) (total float64) {
 	return total
 }
 
-// BenchmarkFailoverTime checks that the lower idle cost does not slow down a failover. It compares the outage at the servers
-// with that of an earlier build, both when the primary's machine has the raft leader and when another one has.
-func BenchmarkFailoverTime(b *testing.B) {
-	var injectors [2]*faultInjector
-	for i, c := range newCurrentAndBaseline(b) {
-		injectors[i] = newFaultInjector(c, buildNames[i], c.startServerWriter())
-	}
-	for _, losesRaftLeader := range []bool{false, true} {
-		scenario := "primary lost"
-		if losesRaftLeader {
-			scenario = "primary and raft leader lost"
-		}
-		for i, f := range injectors {
-			f.name = buildNames[i] + ", " + scenario
-			f.writers[0].outages = nil
-			if losesRaftLeader {
-				f.prepare = f.moveRaftLeaderTo
-			}
-		}
-		for range *repetitions {
-			for _, f := range injectors {
-				f.disconnectLeader()
-			}
-		}
-		for _, f := range injectors {
-			f.printOutages()
-		}
-		// The limit allows 15% more, because raft chooses its election timeout at random.
-		atMost(scenario+": outage relative to the baseline",
-			median(injectors[0].writers[0].outages)/median(injectors[1].writers[0].outages), 1.15)
-	}
-}
-
 // buildNames names the results of newCurrentAndBaseline.
 var buildNames = [2]string{"current", "baseline"}
 
-// newCurrentAndBaseline starts a default cluster of the current build, and one of the build that -baseline names.
-func newCurrentAndBaseline(b *testing.B) [2]*cluster {
+// newCurrentAndBaseline starts a cluster of the current build, and one of the build that -baseline names. options are passed to
+// pgregent init.
+func newCurrentAndBaseline(b *testing.B, options ...string) [2]*cluster {
 	if *baselineDir == "" {
 		b.Skip("-baseline is not set")
 	}
 	machines := rig.NewSwitch(b, 6)
-	return [2]*cluster{newCluster(b, machines[:3], ""), newCluster(b, machines[3:], *baselineDir)}
+	return [2]*cluster{newCluster(b, machines[:3], "", options...), newCluster(b, machines[3:], *baselineDir, options...)}
 }
 
 // usage returns the sum over all members for each of idlePrograms.
@@ -137,27 +101,4 @@ func (c *cluster) usage() map[string]rig.Usage {
 		require.ElementsMatch(c.b, idlePrograms, found, "the processes of %s", m.Name)
 	}
 	return sums
-}
-
-// moveRaftLeaderTo makes a member the raft leader. If that member is the primary, it hands the leadership over again after 2 s.
-func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
-	ctx := c.b.Context()
-	config := embedded.Config{
-		ConnectAddress: net.JoinHostPort(target.Host, strconv.Itoa(target.EtcdClientPort)),
-		CACert:         target.PKIFile("ca.crt"),
-		Cert:           target.PKIFile("member.crt"),
-		Key:            target.PKIFile("member.key"),
-	}
-	members, err := embedded.ListMembers(ctx, config)
-	require.NoError(c.b, err)
-	from := slices.IndexFunc(members, func(m embedded.Member) bool { return m.RaftLeader })
-	require.NotEqual(c.b, -1, from, "etcd has no leader")
-	to, ok := members.Find(target.Name)
-	require.True(c.b, ok, "%s is not a member of etcd", target.Name)
-
-	client, err := embedded.DialURLs(ctx, config, members[from].ClientURLs)
-	require.NoError(c.b, err)
-	defer func() { _ = client.Close() }()
-	_, err = client.MoveLeader(ctx, to.ID)
-	require.NoError(c.b, err)
 }

@@ -3,11 +3,16 @@ package clients
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
+	"slices"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -39,32 +44,43 @@ func BenchmarkRecovery(b *testing.B) {
 	}
 }
 
-// BenchmarkLowestTolerance compares libpq through the proxy at the lowest leader_silence_tolerance with libpq through
-// HAProxy on an earlier build with its defaults. Both clusters run at once, and lose their leaders in turns.
-func BenchmarkLowestTolerance(b *testing.B) {
-	if *baselineDir == "" {
-		b.Skip("-baseline is not set")
+// BenchmarkFailoverTime compares the outage at the servers with that of an earlier build. The writer's commits wait for a
+// standby. leader_silence_tolerance is subtracted, because it is the operator's choice. Both clusters run at once, and lose
+// their leaders in turns.
+func BenchmarkFailoverTime(b *testing.B) {
+	scenarios := []struct {
+		name            string
+		tolerance       time.Duration
+		losesRaftLeader bool
+		target          float64
+	}{
+		{"default", dynconfig.DefaultLeaderSilenceTolerance, false, 0.667},
+		{"lowest", 100 * time.Millisecond, false, 0.667},
+		{"raft", dynconfig.DefaultLeaderSilenceTolerance, true, 0.5},
 	}
-	machines := rig.NewSwitch(b, 6)
-	current := newCluster(b, machines[:3], "", lowestTolerance...)
-	baseline := newCluster(b, machines[3:], *baselineDir)
-	libpq := current.libpqDriver()
-	proxied := current.startClient(libpq, current.startProxy())
-	other := baseline.startClient(libpq, baseline.startHAProxy())
-	injectors := []*faultInjector{
-		newFaultInjector(current, "lowest tolerance", current.startServerWriter(), proxied),
-		newFaultInjector(baseline, "baseline", baseline.startServerWriter(), other),
-	}
-	for range *repetitions {
-		for _, f := range injectors {
-			f.disconnectLeader()
-		}
-	}
+	for _, s := range scenarios {
+		b.Run(s.name, func(b *testing.B) {
+			var injectors [2]*faultInjector
+			for i, c := range newCurrentAndBaseline(b, "--set", "leader_silence_tolerance="+s.tolerance.String()) {
+				injectors[i] = newFaultInjector(c, s.name+", "+buildNames[i], c.startServerWriter())
+				if s.losesRaftLeader {
+					injectors[i].prepare = c.moveRaftLeaderTo
+				}
+			}
+			for range *repetitions {
+				for _, f := range injectors {
+					f.disconnectLeader()
+				}
+			}
 
-	for _, f := range injectors {
-		f.printOutages()
+			var beyond [2]float64
+			for i, f := range injectors {
+				f.printOutages()
+				beyond[i] = median(f.writers[0].outages) - s.tolerance.Seconds()
+			}
+			atMost(s.name+": outage beyond the tolerance, relative to the baseline", beyond[0]/beyond[1], s.target)
+		})
 	}
-	atMost("outage of libpq relative to the baseline", median(proxied.outages)/median(other.outages), 0.5)
 }
 
 // restTime is how long a cluster is healthy before a fault. Standbys are more tolerant of a leader that they have only
@@ -129,4 +145,27 @@ func (f *faultInjector) printOutages() {
 	for _, w := range f.writers {
 		printFigure(f.name+": outage, "+w.name, "s", w.outages)
 	}
+}
+
+// moveRaftLeaderTo makes a member the raft leader. If that member is the primary, it hands the leadership over again after 2 s.
+func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
+	ctx := c.b.Context()
+	config := embedded.Config{
+		ConnectAddress: net.JoinHostPort(target.Host, strconv.Itoa(target.EtcdClientPort)),
+		CACert:         target.PKIFile("ca.crt"),
+		Cert:           target.PKIFile("member.crt"),
+		Key:            target.PKIFile("member.key"),
+	}
+	members, err := embedded.ListMembers(ctx, config)
+	require.NoError(c.b, err)
+	from := slices.IndexFunc(members, func(m embedded.Member) bool { return m.RaftLeader })
+	require.NotEqual(c.b, -1, from, "etcd has no leader")
+	to, ok := members.Find(target.Name)
+	require.True(c.b, ok, "%s is not a member of etcd", target.Name)
+
+	client, err := embedded.DialURLs(ctx, config, members[from].ClientURLs)
+	require.NoError(c.b, err)
+	defer func() { _ = client.Close() }()
+	_, err = client.MoveLeader(ctx, to.ID)
+	require.NoError(c.b, err)
 }
