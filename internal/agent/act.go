@@ -30,6 +30,8 @@ func (n *Node) executeDecision(ctx context.Context, v policy.View, d policy.Deci
 	}
 	if d.Probe != "" {
 		n.peers.ProbeTimeline(ctx, d.Probe, v.Server.Branch.End)
+	} else if d.Reason == policy.ReasonRepointing && policy.AwaitsLeaderPromotion(v) {
+		n.peers.ProbeTimelineOncePromoted(ctx, v.Cluster.Leader.Name, v.Server.Branch.End)
 	}
 	if d.RequestGrants {
 		n.failsafe.RequestGrants(ctx)

@@ -38,6 +38,7 @@ func (n *Node) followMember(ctx context.Context, a policy.Follow) error {
 		n.log.Info("cleared primary_conninfo")
 	} else {
 		n.log.Info("updated primary_conninfo", "upstream", member)
+		n.walAvailability.RecordUpstreamChange(ctx)
 	}
 	n.publisher.notifyCallbacks(callbacks.OnReload, n.settingsRoleName(postgres.RoleReplica), 0)
 	return nil
@@ -123,17 +124,21 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 				return err
 			}
 		}
-		return n.inbox.RunInLoop(ctx, func() error {
+		// The task does not wait for the loop, so that a single cycle sees both the disconnection and the end of the task.
+		n.inbox.Post(func() {
 			n.revocation.MarkDisconnected(stamp)
 			n.counters["leader_disconnects_total"]++
-			return nil
 		})
+		return nil
 	})
 }
 
 // stopWALReceiver removes the upstream of the running replica, and returns once it can receive no more WAL.
 func (n *Node) stopWALReceiver(ctx context.Context) error {
 	defer n.postgres.Lock()()
+	if !n.awaitsPromotion() {
+		n.syncRep.StageStandbyNames()
+	}
 	call, cancel := n.host.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	settings := n.postgres.LastAppliedSettings(postgres.RoleReplica,

@@ -12,18 +12,25 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
+// maxReusedObservationAge is the age up to which the cycles of an early failover share an observation of PostgreSQL.
+const maxReusedObservationAge = 20 * time.Millisecond
+
 // observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers. If
 // mayReuseRead is set, a recent DCS read is not repeated.
 func (n *Node) observe(ctx context.Context, mayReuseRead bool) policy.View {
 	asked := n.host.Now()
-	if n.store.OnlyOwnRenewalSeen() && n.server.IsWatchingForExit() && n.server.StatusAge() < time.Second {
-		// The cycle that renewed the lease has just observed PostgreSQL, so that observation is accepted.
+	reused := mayReuseRead && n.store.TryReuseLastRead()
+	followsRenewal := n.store.OnlyOwnRenewalSeen() && n.server.IsWatchingForExit() && n.server.StatusAge() < time.Second
+	followsPoll := reused && n.tasks.Current == nil && n.server.StatusAge() < maxReusedObservationAge
+	if followsRenewal || followsPoll {
+		// The previous cycle has just observed PostgreSQL, so that observation is accepted. A cycle that reuses a DCS read
+		// observes everything again before it acts.
 		asked -= n.server.StatusAge()
 	} else {
 		n.server.RequestObservation()
 	}
 	n.refreshGuardState(ctx) // The guard comes first, so that a dead one is replaced without waiting for the DCS.
-	if reused := mayReuseRead && n.store.TryReuseLastRead(); !reused {
+	if !reused {
 		if snap, sent, ok := n.store.Refresh(ctx, n.lease.DCSCallTimeout(), n.config.LoopWait*3/2); ok {
 			n.applySnapshot(snap, sent)
 		}

@@ -184,7 +184,9 @@ func (n *Node) publishMemberState(ctx context.Context) {
 	n.standbySignal.reconcile(ctx)
 	n.walAvailability.Reconcile(ctx, n.peers.RemoteCluster.End)
 	n.archive.Reconcile(ctx)
-	n.slots.Reconcile(ctx)
+	if !n.store.ReadReused { // It would compete with an early failover.
+		n.slots.Reconcile(ctx)
+	}
 	n.slots.FinishMemberRemoval(ctx)
 	if n.server.UpstreamMoved {
 		n.postgres.MarkSettingsDue()

@@ -119,6 +119,7 @@ func (s *Server) attachFeatures(features []Feature, upgrade datadir.UpgradeRecor
 		attach(component.Attachment{Core: core, Features: &s.features})
 	}
 	s.features.Access = s.conf
+	s.features.FastFailover = fastFailover{s.remote, s}
 	s.features.ProbeSessions = sessionProber{s}
 	s.features.Reporter = &s.features
 	if s.features.Probe != nil {

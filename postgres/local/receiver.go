@@ -33,6 +33,9 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	if to != "" {
 		return errors.New("primary_conninfo is still set")
 	}
+	if s.loadedSyncNames, err = pgsql.QueryText(ctx, conn, "SHOW synchronous_standby_names"); err != nil {
+		return err
+	}
 	defer s.startUnblockingReplay(ctx)()
 	defer s.archiver.StartInterruptingRestores(ctx)()
 	if _, err := pgsql.QueryText(ctx, conn, pauseAndResumeSQL); err != nil {

@@ -80,6 +80,9 @@ type Server struct {
 	settingProblems []problem.Problem // the last result of statusRow.durabilityProblems
 
 	syncVerifiedPID int // PID of the postmaster under which a commit was seen waiting for a standby
+	// loadedSyncNames is the value of synchronous_standby_names that StopReceiving saw after its reload, or "". It is cleared
+	// whenever the file is written.
+	loadedSyncNames string
 }
 
 var _ postgres.Controller = (*Server)(nil)

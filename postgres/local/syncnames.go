@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
+	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -31,12 +32,33 @@ func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 	return from, nil
 }
 
-func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+// fastFailover implements feature.FastFailover.
+type fastFailover struct {
+	*remote.Inspector
+	s *Server
+}
+
+func (f fastFailover) StageSyncStandbys(names string) error {
+	_, err := f.s.writeSyncStandbys(names)
+	return err
+}
+
+// writeSyncStandbys writes the file with synchronous_standby_names. isLoaded reports that it is unchanged, and that the last
+// call of StopReceiving found the value in effect.
+func (s *Server) writeSyncStandbys(names string) (isLoaded bool, err error) {
+	wasLoaded := names != "" && names == s.loadedSyncNames
+	s.loadedSyncNames = ""
 	content := pgconf.GeneratedHeader
 	if names != "" {
 		content += "synchronous_standby_names = '" + pgconf.Escape(names) + "'\n"
 	}
-	if _, err := atomicfile.WriteIfChanged(s.dir.ResolveConfigPath(s.dir.SyncStandbysFileName()), []byte(content), s.dir.FileMode()); err != nil {
+	changed, err := atomicfile.WriteIfChanged(s.dir.ResolveConfigPath(s.dir.SyncStandbysFileName()), []byte(content), s.dir.FileMode())
+	return wasLoaded && !changed, err
+}
+
+func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	// On a standby, the rest of this function only waits for a reload. If the server has restarted, it has read the same file.
+	if isLoaded, err := s.writeSyncStandbys(names); err != nil || isLoaded && !s.dir.IsRunningAsPrimary() {
 		return 0, err
 	}
 	pid, err := s.dir.PostmasterPID()

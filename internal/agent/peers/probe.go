@@ -37,6 +37,21 @@ type probeID struct {
 // rate-limited, unless the lease was written since the last one, which may signal that the member now accepts writes.
 // end is the known end of the local WAL before the probe is sent.
 func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Position) {
+	p.probeTimeline(ctx, member, end, p.Postgres.Identify)
+}
+
+// ProbeTimelineOncePromoted is like ProbeTimeline for a leader that is being promoted. The login overlaps the promotion, and
+// the response need not wait for the leader to publish its new role. It does nothing if the controller cannot wait.
+//
+// Safety: the result is that of a slow probe. Its age counts from the request, and it says whether the server is a primary.
+func (p *Poller) ProbeTimelineOncePromoted(ctx context.Context, leader string, end wal.Position) {
+	if p.Postgres.HasFastFailover() {
+		p.probeTimeline(ctx, leader, end, p.Postgres.IdentifyOncePromoted)
+	}
+}
+
+func (p *Poller) probeTimeline(ctx context.Context, member string, end wal.Position,
+	identify func(context.Context, postgres.Source) (postgres.TimelineInfo, error)) {
 	recent := p.lastProbe.attempted && p.lastProbe.member == member && p.Host.Now()-p.lastProbe.sentAt < minPollInterval
 	if p.activeProbe.member == member || recent && p.lastProbe.sentAt >= p.Store.LeaseChangedAt {
 		return
@@ -63,7 +78,7 @@ func (p *Poller) ProbeTimeline(ctx context.Context, member string, end wal.Posit
 	p.Host.Go(func() {
 		call, cancel := p.Host.WithTimeout(ctx, limit)
 		defer cancel()
-		got, err := p.Postgres.Identify(call, from)
+		got, err := identify(call, from)
 		p.Inbox.Post(func() {
 			if p.activeProbe != asked { // The leader has changed.
 				return

@@ -531,13 +531,28 @@ func (c *Sync) memberByApplicationName(application string) (cluster.Member, bool
 // restarted server may have an outdated value: a member that acquired the lease in the meantime has changed the sync
 // key, even if it never accepted writes.
 func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
-	key, d := c.Store.Sync, c.Config.Dynamic
-	if d.SynchronousMode == "" {
+	if c.Config.SynchronousMode == "" {
 		return nil
 	}
+	_, err := c.Postgres.SetSyncStandbys(ctx, c.standbyNamesForVoters(VotesFromSyncKey(c.Store.Sync)))
+	return err
+}
+
+// StageStandbyNames writes the value that this standby will need if it wins the election, so that the reload that disconnects
+// it applies that too. The value has no effect on a standby, and every promotion is preceded by SetStandbyNamesToVoters.
+func (c *Sync) StageStandbyNames() {
+	names := c.standbyNamesForVoters(VotesFromSyncKey(c.Store.Sync).AfterTakeover(c.Self.Name, ""))
+	if c.Postgres.HasFastFailover() && c.Config.SynchronousMode != "" && names != "" { // An empty value is hazard B2.
+		_ = c.Postgres.StageSyncStandbys(names) // A failure only costs the promotion a reload.
+	}
+}
+
+// standbyNamesForVoters returns the value of synchronous_standby_names with which this node may begin to accept writes.
+func (c *Sync) standbyNamesForVoters(key syncrep.Votes) string {
+	d := c.Config.Dynamic
 	var acks syncrep.Acks
 	if key.Leader != "" {
-		acks = syncrep.State{Votes: VotesFromSyncKey(key)}.AfterPromotion(c.Self.Name, d.SynchronousNodeCount).Acks
+		acks = syncrep.State{Votes: key}.AfterPromotion(c.Self.Name, d.SynchronousNodeCount).Acks
 		excluded := c.membersExcludedBySite()
 		acks = acks.Without(excluded)
 		// After a switchover within a site, the only remaining voter is the former leader, which synchronous_cross_site
@@ -549,8 +564,7 @@ func (c *Sync) SetStandbyNamesToVoters(ctx context.Context) error {
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.Self.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
-	_, err := c.Postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
-	return err
+	return syncStandbyNames(acks, d.SynchronousMode == "on")
 }
 
 // AwaitRemovalFromSyncSet is called before a graceful stop of a standby. It waits until the leader has removed it from

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -30,7 +31,8 @@ type WALRemovalDetector struct {
 	pgserver.Env
 
 	walGap
-	clonedAt time.Duration // when the data was last cloned
+	noReceiverRetryUntil time.Duration // see RecordUpstreamChange
+	clonedAt             time.Duration // when the data was last cloned
 }
 
 // NewWALRemovalDetector returns a WALRemovalDetector that knows of no missing WAL.
@@ -170,11 +172,24 @@ func (s *WALRemovalDetector) ResetAfterClone() {
 	s.walGap = after
 }
 
+// receiverConnectTime is how long a WAL receiver gets for its first connection to a new upstream. A reload would only slow it down.
+const receiverConnectTime = 200 * time.Millisecond
+
+// RecordUpstreamChange records that primary_conninfo has just been changed. It starts an HA cycle when a retry is due.
+func (s *WALRemovalDetector) RecordUpstreamChange(ctx context.Context) {
+	s.noReceiverRetryUntil = s.Host.Now() + receiverConnectTime
+	s.Host.Go(func() {
+		if sched.Sleep(ctx, s.Host, receiverConnectTime) && !s.Server.Streaming {
+			s.Inbox.WakeLoop()
+		}
+	})
+}
+
 // ShouldRetryReceiver reports whether a correctly configured WAL receiver should be made to retry now. It backs off
 // exponentially, because each attempt costs the leader a session and both servers a log line.
 func (s *WALRemovalDetector) ShouldRetryReceiver() bool {
 	now := s.Host.Now()
-	if now-s.lastReceiverRetryAt < s.receiverRetryBackoff {
+	if now-s.lastReceiverRetryAt < s.receiverRetryBackoff || now < s.noReceiverRetryUntil {
 		return false
 	}
 	s.lastReceiverRetryAt, s.receiverRetryBackoff = now, min(max(2*s.receiverRetryBackoff, time.Second), time.Minute)

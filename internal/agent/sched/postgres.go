@@ -62,6 +62,19 @@ func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres
 	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.controller.Identify(ctx, from) })
 }
 
+// HasFastFailover reports whether the controller implements [feature.FastFailover]. The next two methods require that.
+func (p *Postgres) HasFastFailover() bool { return p.features.FastFailover != nil }
+
+// IdentifyOncePromoted yields the host while it calls [feature.FastFailover.IdentifyOncePromoted].
+func (p *Postgres) IdentifyOncePromoted(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
+	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.features.FastFailover.IdentifyOncePromoted(ctx, from) })
+}
+
+// StageSyncStandbys yields the host while it calls [feature.FastFailover.StageSyncStandbys].
+func (p *Postgres) StageSyncStandbys(names string) error {
+	return CallErr(p.host, func() error { return p.features.FastFailover.StageSyncStandbys(names) })
+}
+
 // Configure yields the host while it calls [postgres.Controller.Configure].
 func (p *Postgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {

@@ -240,6 +240,13 @@ func leaderStillPromoting(v View, leader string) bool {
 	return reportsReplica && hasJustAcquired && !v.Cluster.Config.StandbyCluster
 }
 
+// AwaitsLeaderPromotion reports whether a new leader is being promoted, and has not been probed since it acquired the lease.
+func AwaitsLeaderPromotion(v View) bool {
+	leader := v.Cluster.Leader.Name
+	wasProbed := v.Timeline.Member == leader && v.Timeline.Age <= v.Lease.EpochAge
+	return leaderStillPromoting(v, leader) && !wasProbed
+}
+
 // leaderRecovering reports whether the leader has begun a long crash recovery. It renews its lease as soon as it accepts
 // writes, which wakes this node.
 func leaderRecovering(v View, leader string) bool {

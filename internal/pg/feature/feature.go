@@ -6,7 +6,11 @@
 // [Capabilities] and a [Status] there, and [Of] and [StatusOf] read them.
 package feature
 
-import "github.com/pgregent/pgregent/postgres"
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/postgres"
+)
 
 // Capabilities continues postgres.Capabilities. A nil field means that the feature is not supported.
 type Capabilities struct {
@@ -21,6 +25,8 @@ type Capabilities struct {
 	// Profile lets a standby notice that its settings, libraries or locales differ from the leader's in ways that would
 	// affect clients after a promotion.
 	Profile Profiler
+	// FastFailover shortens a failover by overlapping its steps.
+	FastFailover FastFailover
 	// Inspect adds facts from PostgreSQL to GET /diagnostics.
 	Inspect Inspector
 	// Verify serves `pgregent check --deep`.
@@ -73,4 +79,13 @@ type Status struct {
 func StatusOf(s postgres.Status) Status {
 	status, _ := s.Features.(Status)
 	return status
+}
+
+// FastFailover does parts of a failover ahead of time.
+type FastFailover interface {
+	// StageSyncStandbys writes synchronous_standby_names on a standby without a reload. If StopReceiving follows, its reload
+	// applies the value, and the next SetSyncStandbys with the same value needs none.
+	StageSyncStandbys(names string) error
+	// IdentifyOncePromoted is like [postgres.Controller.Identify], but first waits briefly for a standby to leave recovery.
+	IdentifyOncePromoted(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error)
 }

@@ -10,7 +10,9 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
+	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -50,7 +52,7 @@ func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (info p
 		one := from
 		one.Host = host
 		go func() {
-			lines[i], errs[i] = in.identify(ctx, one)
+			lines[i], errs[i] = in.identify(ctx, one, 0)
 			lines[i].Host = host
 			answered <- i
 		}()
@@ -72,7 +74,21 @@ func (in *Inspector) Identify(ctx context.Context, from postgres.Source) (info p
 	return lines[best], nil
 }
 
-func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info postgres.TimelineInfo, err error) {
+// How long and how often IdentifyOncePromoted asks a standby whether it has been promoted.
+const (
+	promotionWait         = time.Second
+	promotionPollInterval = 4 * time.Millisecond
+)
+
+// IdentifyOncePromoted implements part of feature.FastFailover. from must have a single host.
+func (in *Inspector) IdentifyOncePromoted(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
+	info, err := in.identify(ctx, from, promotionWait)
+	info.Host = from.Host
+	return info, err
+}
+
+// identify queries one host. It first waits up to wait for a standby to be promoted.
+func (in *Inspector) identify(ctx context.Context, from postgres.Source, wait time.Duration) (info postgres.TimelineInfo, err error) {
 	defer fsutil.WrapError(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
 	conn, err := in.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Replication, Replication: true})
 	if err != nil {
@@ -82,6 +98,15 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source) (info p
 	// The server reports this setting at the start of a session (PostgreSQL 14 and later), and again after a promotion.
 	// It is read first, so that a standby's position is never taken for that of a primary.
 	replica := conn.ParameterStatus("in_hot_standby") == "on"
+	for until := time.Now().Add(wait); replica && time.Now().Before(until); {
+		if err := osproc.Sleep(ctx, promotionPollInterval); err != nil {
+			return info, err
+		}
+		if err := pgsql.Exec(ctx, conn, "SHOW in_hot_standby"); err != nil { // The report follows any command.
+			return info, err
+		}
+		replica = conn.ParameterStatus("in_hot_standby") == "on"
+	}
 	if info, err = pgsql.IdentifySystem(ctx, conn); err != nil {
 		return info, err
 	}
