@@ -14,7 +14,7 @@ type Topology struct {
 	// Standbys lists the standbys that may serve reads, in the order of their names.
 	Standbys []Server
 	// Cutover reports that the leader is about to stop its primary for a planned operation, or has done so. It is set only
-	// with [WatchConfig.HasPool].
+	// with [WatchConfig.HasPool]. Primary may meanwhile name the stopping server, so that logins in progress can complete.
 	Cutover bool
 	// CACertificates holds the cluster's certificate authorities in PEM format. It is empty without [WatchConfig.Token].
 	CACertificates string

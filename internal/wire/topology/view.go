@@ -30,7 +30,7 @@ type received struct {
 // Routes says where clients go.
 type Routes struct {
 	Term Term
-	// Primary is zero while no server is known to accept writes.
+	// Primary is zero while no server is known to accept writes. While a cutover is announced, it can be a leader that is stopping.
 	Primary Member
 	// Standbys is sorted by name.
 	Standbys []Member
@@ -131,7 +131,13 @@ func (v *View) Routes() Routes {
 	all := v.mostReliableFirst()
 	primary := v.primary(all)
 	leader, _ := v.leaderSnapshot(all)
-	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: leader.Cutover != "" && !leader.isLost}
+	cutover := leader.Cutover != "" && !leader.isLost
+	if cutover && leader.Self.Role == RoleNone {
+		// The leader gives up its role before it announces a cutover, but its server runs until the pools have paused. A pool must
+		// complete its logins before it can pause, so they must not be held. Once paused, it begins none.
+		primary = leader.Self
+	}
+	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: cutover}
 }
 
 func (v *View) primary(all []received) Member {

@@ -35,6 +35,20 @@ func routesAfter(known Term, steps ...step) Routes {
 	return v.Routes()
 }
 
+// TestLoginsReachLeaderDuringCutover checks that a pool can complete a login that began after the leader gave up its role.
+func TestLoginsReachLeaderDuringCutover(t *testing.T) {
+	announces := func(role Role) step {
+		return func(v *View) {
+			v.Receive("a", Snapshot{Term: term(1, "a"), Self: Member{Name: "a", Role: role}, Cutover: "1"})
+		}
+	}
+	require.Equal(t, "a", routesAfter(Term{}, announces(RoleNone)).Primary.Name)
+	require.Zero(t, routesAfter(Term{}, announces(RoleStandby)).Primary)
+	require.Zero(t, routesAfter(Term{}, announces(RoleNone), lose("a")).Primary)
+	require.Zero(t, routesAfter(Term{}, announces(RoleNone), says("a", RoleNone, term(1, "a"))).Primary)
+	require.Zero(t, routesAfter(Term{}, announces(RoleNone), says("b", RoleStandby, term(2, "b"))).Primary)
+}
+
 func TestPrimary(t *testing.T) {
 	aLeads := says("a", RolePrimary, term(1, "a"))
 	cConfirms := func(leader string, t Term) step {
