@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -206,7 +207,7 @@ func TestPool(t *testing.T) {
 	for _, variable := range []string{"PGREGENT_PGBOUNCER_SYSTEM", "PGREGENT_PGBOUNCER"} {
 		for name, test := range map[string]func(*testing.T, Config){
 			"cutover": testCutover, "endless cutover": testEndlessCutover, "logins": testLogins, "certificates": testCertificates,
-			"crash": testCrash,
+			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing,
 		} {
 			t.Run(variable+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -241,6 +242,40 @@ func testCutover(t *testing.T, c Config) {
 	require.NoError(t, <-held, "the statement must not depend on its earlier server connection")
 	require.False(t, b.cluster.isPaused.Load())
 	require.NotContains(t, b.log(), "WARN")
+}
+
+// testCutoverWhileGrowing announces cutovers while PgBouncer opens one server connection after another. If PAUSE aborted such a
+// login, PgBouncer would refuse the transactions that begin just after RESUME.
+func testCutoverWhileGrowing(t *testing.T, c Config) {
+	c.Size = 30
+	b := start(t, c)
+	ctx, stop := context.WithCancelCause(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop(nil)
+	for range c.Size {
+		conn := b.mustConnect()
+		clients.Go(func() {
+			// The rest spreads the clients' arrivals, so that some come just after RESUME.
+			for osproc.Sleep(ctx, rand.N(400*time.Millisecond)) == nil {
+				if _, err := conn.Exec(t.Context(), "SELECT pg_sleep(0.1)"); err != nil {
+					stop(err)
+				}
+			}
+		})
+	}
+	for i := 1; i <= 30; i++ {
+		b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
+		b.eventually("the pause is acknowledged", b.cluster.isPaused.Load)
+		b.cluster.change(func(t *proxy.Topology) { t.Cutover = false })
+		b.eventually("the pool resumes", func() bool { return strings.Count(b.log(), "resumed the pool") == i })
+		require.NoError(t, context.Cause(ctx))
+	}
+	require.NoError(t, b.process().command(t.Context(), func(console *bouncer.Console) error {
+		databases, err := console.Query("SHOW DATABASES", patience)
+		require.True(t, slices.ContainsFunc(databases, func(d map[string]string) bool { return d["pool_size"] == strconv.Itoa(c.Size) }))
+		return err
+	}))
 }
 
 func testEndlessCutover(t *testing.T, c Config) {

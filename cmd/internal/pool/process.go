@@ -87,10 +87,17 @@ func (p *process) prepare() error {
 func (p *process) pauseForCutover(ctx context.Context) error {
 	began := time.Now()
 	isWithdrawn := func(t proxy.Topology) bool { return !t.Cutover }
-	pause, err := bouncer.PreparePause(ctx, p.console)
+	// A pool that is growing would begin its next login between the check for logins and PAUSE. At a size of 1, only an empty
+	// pool begins one. A size of 0 means no limit in recent releases.
+	pause, err := bouncer.PreparePause(ctx, p.console, poolSizeSQL(1))
 	defer pause.Close()
 	if err != nil {
 		p.Log.Warn("failed to pause the pool for a cutover", "error", err)
+		if pause.Console() != nil { // The size may have been changed.
+			if err := p.resume(ctx, pause.Console()); err != nil {
+				return err
+			}
+		}
 		p.await(ctx, isWithdrawn)
 		return nil
 	}
@@ -106,16 +113,33 @@ func (p *process) pauseForCutover(ctx context.Context) error {
 	// A former primary refuses logins while it shuts down, and PgBouncer would pass that on to its clients.
 	isOver := p.await(held, func(t proxy.Topology) bool { return !t.Cutover && t.Primary.Address != "" })
 	p.Cluster.SetPaused(false)
-	// The open session comes first, because PgBouncer may have no descriptor left for another.
-	if pause.End() != nil {
-		if err := p.command(ctx, func(c *bouncer.Console) error { _, err := c.Resume(); return err }); err != nil {
-			return fmt.Errorf("resume PgBouncer: %w", err)
-		}
+	if err := p.resume(ctx, pause.Console()); err != nil {
+		return err
 	}
 	p.Log.Info("resumed the pool", "duration", time.Since(began).Round(time.Millisecond))
 	if !isOver {
 		p.Log.Warn("the cutover takes longer than --hold, so transactions may fail", "hold", p.Hold)
 		p.await(ctx, isWithdrawn)
+	}
+	return nil
+}
+
+func poolSizeSQL(size int) string { return fmt.Sprintf("SET default_pool_size = %d", size) }
+
+// resume restores the pool's size and ends its pause. It tries the open session first, because PgBouncer may have no descriptor
+// left for another.
+func (p *process) resume(ctx context.Context, open *bouncer.Console) error {
+	attempt := func(c *bouncer.Console) error {
+		_, err := c.Query(poolSizeSQL(p.Size), bouncer.ResponseTimeout)
+		if err == nil {
+			_, err = c.Resume()
+		}
+		return err
+	}
+	if attempt(open) != nil {
+		if err := p.command(ctx, attempt); err != nil {
+			return fmt.Errorf("resume PgBouncer: %w", err)
+		}
 	}
 	return nil
 }

@@ -20,14 +20,16 @@ type Pause struct{ pauseConn, monitorConn *Console }
 
 // PreparePause connects and waits until the pooler has no server login in progress. PAUSE would abort
 // such a login, which counts as a failure and makes the pooler reject clients until another login succeeds.
-// The caller must close the result, also after an error.
-func PreparePause(ctx context.Context, config *pgconn.Config) (p Pause, err error) {
+// It runs the commands before it waits. The caller must close the result, also after an error.
+func PreparePause(ctx context.Context, config *pgconn.Config, commands ...string) (p Pause, err error) {
 	until := time.Now().Add(ResponseTimeout)
 	if p.pauseConn, err = Open(ctx, config, ResponseTimeout); err == nil {
 		p.monitorConn, err = Open(ctx, config, time.Until(until))
 	}
-	if err == nil {
-		_, err = p.monitorConn.Query(FastLoginRetrySQL, time.Until(until))
+	for _, command := range append([]string{FastLoginRetrySQL}, commands...) {
+		if err == nil {
+			_, err = p.monitorConn.Query(command, time.Until(until))
+		}
 	}
 	for err == nil {
 		var t serverConnCounts
@@ -73,11 +75,8 @@ func (p Pause) Begin(timeout time.Duration) error {
 	return unresponsiveError(err)
 }
 
-// End resumes the pooler.
-func (p Pause) End() error {
-	_, err := p.monitorConn.Resume()
-	return err
-}
+// Console returns an open session with which to resume the pooler, or nil if PreparePause could not connect.
+func (p Pause) Console() *Console { return p.monitorConn }
 
 func unresponsiveError(err error) error {
 	return fmt.Errorf("stopped responding, so its clients may notice the demotion: %w", err)
