@@ -227,6 +227,14 @@ func testCutover(t *testing.T, c Config) {
 	require.NoError(t, err)
 	require.NoError(t, <-b.query(next))
 	b.awaitCount("sv_idle", "1")
+	b.eventually("two console sessions are open ahead of the cutover", func() bool {
+		var clients []map[string]string
+		_ = b.process().command(t.Context(), func(c *bouncer.Console) (err error) {
+			clients, err = c.Query("SHOW CLIENTS", patience)
+			return err
+		})
+		return len(slices.DeleteFunc(clients, func(c map[string]string) bool { return c["user"] != adminUser })) == 3
+	})
 	b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
 	b.awaitCount("sv_idle", "0") // The pause closes idle server connections.
 	require.NoError(t, <-b.query(open))

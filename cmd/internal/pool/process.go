@@ -53,7 +53,7 @@ func (p *process) serve(ctx context.Context, ready func()) error {
 	p.Log.Info("pool is ready", "address", p.address.String(), "pgbouncer", fmt.Sprintf("%d.%d", p.program.major, p.program.minor))
 	ready()
 	running.Go(func() { p.keepFilesCurrent(ctx) })
-	for p.await(ctx, func(t proxy.Topology) bool { return t.Cutover }) {
+	for ctx.Err() == nil {
 		if err := p.pauseForCutover(ctx); err != nil {
 			return cmp.Or(context.Cause(ctx), err) // The next process is not paused.
 		}
@@ -83,15 +83,20 @@ func (p *process) prepare() error {
 	return errors.Join(err, os.Mkdir(sockets, 0o700), p.program.giveOwnership(sockets), os.Chmod(p.dir, 0o711))
 }
 
-// pauseForCutover pauses the pool until the cutover is over. It fails if the pool may still be paused.
+// pauseForCutover waits for the next cutover, and pauses the pool until that is over. It fails if the pool may still be paused.
 func (p *process) pauseForCutover(ctx context.Context) error {
+	var pause bouncer.Pause
+	defer pause.Close()
+	// On a busy machine, the logins could use up the leader's wait. After an error, Prepare tries again.
+	_ = pause.Connect(ctx, p.console, commandTimeout)
+	if !p.await(ctx, func(t proxy.Topology) bool { return t.Cutover }) {
+		return nil
+	}
 	began := time.Now()
 	isWithdrawn := func(t proxy.Topology) bool { return !t.Cutover }
 	// A pool that is growing would begin its next login between the check for logins and PAUSE. At a size of 1, only an empty
 	// pool begins one. A size of 0 means no limit in recent releases.
-	pause, err := bouncer.PreparePause(ctx, p.console, poolSizeSQL(1))
-	defer pause.Close()
-	if err != nil {
+	if err := pause.Prepare(ctx, p.console, poolSizeSQL(1)); err != nil {
 		p.Log.Warn("failed to pause the pool for a cutover", "error", err)
 		if pause.Console() != nil { // The size may have been changed.
 			if err := p.resume(ctx, pause.Console()); err != nil {

@@ -18,14 +18,12 @@ const FastLoginRetrySQL = "SET server_login_retry = '0.1'"
 // transactions have finished.
 type Pause struct{ pauseConn, monitorConn *Console }
 
-// PreparePause connects and waits until the pooler has no server login in progress. PAUSE would abort
-// such a login, which counts as a failure and makes the pooler reject clients until another login succeeds.
-// It runs the commands before it waits. The caller must close the result, also after an error.
-func PreparePause(ctx context.Context, config *pgconn.Config, commands ...string) (p Pause, err error) {
+// Prepare connects unless p is connected, runs the commands, and waits until the pooler has no server login in progress. PAUSE
+// would abort such a login, which counts as a failure and makes the pooler reject clients until another login succeeds.
+// The caller must close p, also after an error.
+func (p *Pause) Prepare(ctx context.Context, config *pgconn.Config, commands ...string) error {
 	until := time.Now().Add(ResponseTimeout)
-	if p.pauseConn, err = Open(ctx, config, ResponseTimeout); err == nil {
-		p.monitorConn, err = Open(ctx, config, time.Until(until))
-	}
+	err := p.Connect(ctx, config, ResponseTimeout)
 	for _, command := range append([]string{FastLoginRetrySQL}, commands...) {
 		if err == nil {
 			_, err = p.monitorConn.Query(command, time.Until(until))
@@ -39,9 +37,21 @@ func PreparePause(ctx context.Context, config *pgconn.Config, commands ...string
 		time.Sleep(time.Millisecond)
 	}
 	if err != nil {
-		return p, fmt.Errorf("cannot be paused, so its clients may notice the demotion: %w", err)
+		return fmt.Errorf("cannot be paused, so its clients may notice the demotion: %w", err)
 	}
-	return p, nil
+	return nil
+}
+
+// Connect opens the connections that p lacks. Calling it ahead of Prepare saves two logins, which are slow on a busy pooler.
+func (p *Pause) Connect(ctx context.Context, config *pgconn.Config, timeout time.Duration) (err error) {
+	until := time.Now().Add(timeout)
+	if p.pauseConn == nil {
+		p.pauseConn, err = Open(ctx, config, timeout)
+	}
+	if p.monitorConn == nil && err == nil {
+		p.monitorConn, err = Open(ctx, config, time.Until(until))
+	}
+	return err
 }
 
 // pollInterval is how long to wait for PAUSE to complete before checking what it is waiting for.
@@ -49,7 +59,7 @@ const pollInterval = 20 * time.Millisecond
 
 // Begin sends PAUSE and waits for transactions to finish. Even after an error the clients stay paused until the
 // pooler is resumed: the demotion aborts the unfinished transactions, and other clients are unaffected.
-func (p Pause) Begin(timeout time.Duration) error {
+func (p *Pause) Begin(timeout time.Duration) error {
 	began := time.Now()
 	err := p.pauseConn.send("PAUSE")
 	for already := false; err == nil; {
@@ -75,15 +85,15 @@ func (p Pause) Begin(timeout time.Duration) error {
 	return unresponsiveError(err)
 }
 
-// Console returns an open session with which to resume the pooler, or nil if PreparePause could not connect.
-func (p Pause) Console() *Console { return p.monitorConn }
+// Console returns an open session with which to resume the pooler, or nil if p is not connected.
+func (p *Pause) Console() *Console { return p.monitorConn }
 
 func unresponsiveError(err error) error {
 	return fmt.Errorf("stopped responding, so its clients may notice the demotion: %w", err)
 }
 
 // Close closes the connections. It does not resume the pooler.
-func (p Pause) Close() {
+func (p *Pause) Close() {
 	for _, c := range []*Console{p.pauseConn, p.monitorConn} {
 		if c != nil {
 			c.Close()
