@@ -35,7 +35,6 @@ func TestPrivilegedPool(t *testing.T) {
 		{"RollingRestart", b.rollingRestart},
 		{"MinorUpgrade", b.minorUpgrade},
 		{"StopAndStart", b.stopAndStart},
-		{"MajorUpgrade", b.majorUpgrade},
 	} {
 		b.run(t, planned.name, func(t *testing.T) {
 			l := b.startLoad(t, b.apps...)
@@ -47,6 +46,19 @@ func TestPrivilegedPool(t *testing.T) {
 	b.run(t, "FrozenProxy", b.testFrozenProxy)
 	b.run(t, "KilledPgBouncer", b.testKilledPgBouncer)
 	b.run(t, "KilledProxy", b.testKilledProxy)
+}
+
+// TestPrivilegedPoolInMajorUpgrade has a cluster of its own. The newer minor release comes without pg_dump, and an installation that
+// mixes the two releases cannot be upgraded.
+func TestPrivilegedPoolInMajorUpgrade(t *testing.T) {
+	newBin := postgrestest.BinDir(t, "17")
+	b := newTestbed(t)
+	l := b.startLoad(t, b.apps...)
+	t.Log(b.c.Members[0].Run("upgrade", "--to", "17", "--bin-dir", newBin, "--force"))
+	for _, m := range b.c.Members {
+		m.AwaitValue("SELECT current_setting('server_version_num')::int / 10000", "17")
+	}
+	requireExcused(t, l.finish())
 }
 
 // testWithoutPool is the control. Through a proxy without a pool, every driver must report a failure that the other subtests
@@ -141,13 +153,6 @@ func (b *testbed) stopAndStart(t *testing.T, l *load) {
 		m.Start()
 		m.AwaitValue("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'", "1")
 		b.c.AwaitHealthy()
-	}
-}
-
-func (b *testbed) majorUpgrade(t *testing.T, _ *load) {
-	t.Log(b.c.Members[0].Run("upgrade", "--to", "17", "--bin-dir", postgrestest.BinDir(t, "17"), "--force"))
-	for _, m := range b.c.Members {
-		m.AwaitValue("SELECT current_setting('server_version_num')::int / 10000", "17")
 	}
 }
 
