@@ -190,14 +190,23 @@ func (p *process) writeFiles() (changed bool, err error) {
 }
 
 // DriverSettings returns one line for each driver, with its name and its connection string. The application adds the user, the
-// password and the database.
-func (p *Pool) DriverSettings() string {
-	libpq := fmt.Sprintf("host=%s port=%d sslmode=disable", p.address.Addr(), p.address.Port())
+// password and the database. Without these settings, some drivers run statements that another client has prepared.
+func (p *Pool) DriverSettings() (text string) {
+	keywords := fmt.Sprintf("host=%s port=%d sslmode=disable", p.address.Addr(), p.address.Port())
 	url := "postgresql://" + p.address.String() + "/?sslmode=disable"
-	pgx, jdbc := libpq, "jdbc:"+url
-	if !p.program.tracksPreparedStatements() { // Unlike the others, these drivers name their prepared statements by default.
-		pgx += " default_query_exec_mode=cache_describe"
-		jdbc += "&prepareThreshold=0"
+	for _, driver := range []struct{ name, settings, withoutNamedStatements string }{
+		{"libpq", keywords, ""},
+		{"pgx", keywords, " default_query_exec_mode=cache_describe"},
+		{"lib/pq", keywords + " binary_parameters=yes", ""}, // findings/libpq-go-runs-anothers-statement.sh
+		{"jdbc", "jdbc:" + url, "&prepareThreshold=0"},
+		{"node-postgres", url, ""},
+		{"psycopg3", url, " (and pass prepare_threshold=None to connect)"},
+		{"asyncpg", url, " (and pass statement_cache_size=0 to connect)"},
+	} {
+		if !p.program.tracksPreparedStatements() {
+			driver.settings += driver.withoutNamedStatements
+		}
+		text += fmt.Sprintf("%-14s %s\n", driver.name, driver.settings)
 	}
-	return fmt.Sprintf("libpq          %s\npgx            %s\njdbc           %s\nnode-postgres  %s\n", libpq, pgx, jdbc, url)
+	return text
 }

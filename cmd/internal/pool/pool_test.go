@@ -301,6 +301,9 @@ func testLogins(t *testing.T, c Config) {
 	b := start(t, c)
 	_, err := b.connect(password, patience)
 	require.ErrorContains(t, err, "authentication failed")
+	_, err = b.connect("outdated", time.Second)
+	require.Error(t, err)
+	b.eventually("the remedy is logged", func() bool { return strings.Contains(b.log(), "the role's current password") })
 	require.NoError(t, os.WriteFile(c.UsersFile, []byte("; a comment\n"+authFileLine("app", password)), 0o600))
 	b.eventually("the new password works", func() bool { _, err := b.connect(password, patience); return err == nil })
 

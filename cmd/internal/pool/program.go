@@ -109,7 +109,11 @@ func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
 		}
 		if !strings.HasPrefix(message, "LOG ") {
 			lastProblem = message
-			limit.Do(func() { log.Warn("PgBouncer reports a problem", "message", message) })
+			attributes := []any{"message", message}
+			if strings.Contains(message, "server login failed") && strings.Contains(message, "password authentication failed") {
+				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users")
+			}
+			limit.Do(func() { log.Warn("PgBouncer reports a problem", attributes...) })
 		}
 	}
 	_ = cmd.Wait()
