@@ -63,7 +63,8 @@ func (p *process) serve(ctx context.Context, ready func()) error {
 
 // prepare tests the port, and creates PgBouncer's files and the directory of its console's socket.
 func (p *process) prepare() error {
-	// PgBouncer would start with only its Unix socket, and leave the application to whichever program has the port.
+	// If another program has the port, PgBouncer still starts, with only its Unix socket. The pool would then appear ready
+	// while the application connects to that program.
 	probe, err := net.Listen("tcp", p.address.String())
 	if err != nil {
 		return fmt.Errorf("--listen: %w; specify a free port, such as 127.0.0.1:6543", err)

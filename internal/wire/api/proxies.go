@@ -57,7 +57,8 @@ func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string) {
 	}
 }
 
-// UnpausedPools returns the proxies that have a pool and have not acknowledged the cutover with the given number.
+// UnpausedPools returns the proxies that have a pool and have not yet confirmed its pause. cutover is the Report.Cutover of the
+// planned stop that waits for them.
 func (r *ProxyRegistry) UnpausedPools(cutover int) (proxies []health.Proxy) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -147,7 +147,8 @@ func (f *faultInjector) printOutages() {
 	}
 }
 
-// moveRaftLeaderTo makes a member the raft leader. If that member is the primary, it hands the leadership over again after 2 s.
+// moveRaftLeaderTo makes a member the raft leader. On the primary's machine that lasts only 2 s, because the embedded DCS then
+// moves the raft leadership away.
 func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
 	ctx := c.b.Context()
 	config := embedded.Config{

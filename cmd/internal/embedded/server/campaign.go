@@ -26,7 +26,8 @@ const (
 	raftProbeInterval = 50 * time.Millisecond
 	// raftProbeTimeout exceeds two of the longest round trips that the election timeout allows.
 	raftProbeTimeout = 300 * time.Millisecond
-	// maxRaftProbes ends the probes of a leader that cannot hand over, because it has no healthy successor.
+	// maxRaftProbes limits the probes to about 10 s. A raft leader without a healthy successor stays on the primary's machine, and
+	// would otherwise be probed forever.
 	maxRaftProbes = 200
 )
 
