@@ -86,13 +86,18 @@ type primaryRunState struct {
 // rejected until the standbys have caught up, unless no other member can be promoted (hazard B4). This state survives
 // an agent restart.
 //
+// The same applies to a member that the sync key does not name, as after a forced failover. The next election would not
+// consult it, so the winner could lack the last WAL that it has received.
+//
 // Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (c *Sync) DecideRejectClientsAtStart(again bool) bool {
 	key := c.Store.Sync
 	noSyncStandbys := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.Self.Name)
-	again, c.standbysHaveAllData = again && !c.standbysHaveAllData, false
+	isUnlisted := key.Leader != "" && !key.Names(c.Self.Name)
+	mayBeAhead := (again || isUnlisted) && !c.standbysHaveAllData
+	c.standbysHaveAllData = false
 	mayHaveSyncStandbys := !noSyncStandbys || c.Store.ReadErr != nil || c.KeyMayBeOutdated()
-	c.lineage.SetRejectClients(again && c.Config.SynchronousMode != "" && mayHaveSyncStandbys)
+	c.lineage.SetRejectClients(mayBeAhead && c.Config.SynchronousMode != "" && mayHaveSyncStandbys)
 	return c.lineage.RejectClients
 }
 
