@@ -22,10 +22,12 @@ func decideWithoutLeader(v View, c Config) Decision {
 	}
 	awaitsFirstPromotion := !c.Dynamic.StandbyCluster && v.Lease.Metadata.StandbyLeader
 	hasRemoteSource := c.Dynamic.Remote.Host != "" || awaitsFirstPromotion
-	if s.HasNoData() && hasRemoteSource && peerWithData(v) == "" {
-		// Every member may have lost its data to an interrupted rewind. The copy replaces nothing, and is elected by the usual
-		// rules, so it does not displace a member that returns with more WAL.
-		return decideClone(v, c, cluster.RemotePrimary, "no leader, and no member of the standby cluster has data", false)
+	wasStandbyLeader := v.Lease.Holder == v.Self.Name && v.Lease.Metadata.StandbyLeader
+	hasNoSuccessor := peerWithData(v) == "" || wasStandbyLeader && !healthyMembersStillHaveTime(v, c)
+	if s.HasNoData() && hasRemoteSource && hasNoSuccessor {
+		// Every member that could be elected may have lost its data to an interrupted rewind. The copy replaces nothing, and is
+		// elected by the usual rules, so it does not displace a member that returns with more WAL.
+		return decideClone(v, c, cluster.RemotePrimary, "no leader, and no member of the standby cluster can take over", false)
 	}
 	runsRestoredData := s.Restore.Present && s.Process != ProcessNone
 	if IsRolledBack(v) && !runsRestoredData {
