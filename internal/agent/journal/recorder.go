@@ -302,8 +302,9 @@ func leaderAwaitsPromotion(m CycleSnapshot) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
 	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.LeaseRecord.Epoch, m.Cluster.Leader.Name)
 	runsPatroni := ok && leader.Pgregent == ""
-	mayBeReplica := leader.Role != cluster.RolePrimary || m.Lease.Metadata.StandbyLeader // Its key can be missing or outdated.
-	return mayBeReplica && !runsPatroni && !announced
+	// The member key of a standby leader can be outdated, and an announcement in its epoch can be that of an earlier promotion.
+	mayBeReplica := m.Lease.Metadata.StandbyLeader || leader.Role != cluster.RolePrimary && !announced
+	return mayBeReplica && !runsPatroni
 }
 
 // recordObservedLeaderChange records that this node follows another leader, or that the cluster has no leader.
