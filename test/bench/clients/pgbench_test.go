@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -51,12 +52,13 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// BenchmarkSoak counts the failovers of a cluster at the lowest leader_silence_tolerance while pgbench saturates the
-// machine. No fault is injected.
+// BenchmarkSoak counts the failovers and etcd elections of a cluster at the lowest leader_silence_tolerance while pgbench
+// saturates the machine. No fault is injected.
 func BenchmarkSoak(b *testing.B) {
 	c := newCluster(b, rig.NewSwitch(b, 3), "", lowestTolerance...)
 	proxy := c.startProxy()
 	c.loadPgbenchTables(proxy)
+	firstTerm := c.settledRaftTerm()
 	aborted := 0
 	began := time.Now()
 	for time.Since(began) < *soakFor {
@@ -74,7 +76,25 @@ func BenchmarkSoak(b *testing.B) {
 	}
 	// A new cluster is on timeline 1, and each promotion starts the next.
 	atMost("failovers", float64(timeline(b, c.AwaitHealthy())-1), 0)
+	atMost("etcd elections", float64(c.settledRaftTerm()-firstTerm), 0)
 	atMost("aborted runs of pgbench", float64(aborted), 0)
+}
+
+// settledRaftTerm waits until the raft leadership has left the primary's machine, and returns its term. Every election raises that.
+func (c *cluster) settledRaftTerm() (term uint64) {
+	ctx := c.b.Context()
+	config := etcdConfig(c.AwaitHealthy())
+	url := "https://" + config.ConnectAddress
+	client, err := embedded.DialURLs(ctx, config, []string{url})
+	require.NoError(c.b, err)
+	defer func() { _ = client.Close() }()
+	rig.Eventually(c.b, initrig.Timeout, "a raft leader on a standby's machine", func() bool {
+		status, err := client.Status(ctx, url)
+		require.NoError(c.b, err)
+		term = status.RaftTerm
+		return status.Leader != 0 && status.Leader != status.Header.MemberId
+	})
+	return term
 }
 
 func timeline(b *testing.B, primary *initrig.Member) int64 {

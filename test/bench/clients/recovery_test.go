@@ -151,12 +151,7 @@ func (f *faultInjector) printOutages() {
 // moves the raft leadership away.
 func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
 	ctx := c.b.Context()
-	config := embedded.Config{
-		ConnectAddress: net.JoinHostPort(target.Host, strconv.Itoa(target.EtcdClientPort)),
-		CACert:         target.PKIFile("ca.crt"),
-		Cert:           target.PKIFile("member.crt"),
-		Key:            target.PKIFile("member.key"),
-	}
+	config := etcdConfig(target)
 	members, err := embedded.ListMembers(ctx, config)
 	require.NoError(c.b, err)
 	from := slices.IndexFunc(members, func(m embedded.Member) bool { return m.RaftLeader })
@@ -169,4 +164,14 @@ func (c *cluster) moveRaftLeaderTo(target *initrig.Member) {
 	defer func() { _ = client.Close() }()
 	_, err = client.MoveLeader(ctx, to.ID)
 	require.NoError(c.b, err)
+}
+
+// etcdConfig returns the configuration of a client of a member's etcd.
+func etcdConfig(m *initrig.Member) embedded.Config {
+	return embedded.Config{
+		ConnectAddress: net.JoinHostPort(m.Host, strconv.Itoa(m.EtcdClientPort)),
+		CACert:         m.PKIFile("ca.crt"),
+		Cert:           m.PKIFile("member.crt"),
+		Key:            m.PKIFile("member.key"),
+	}
 }
