@@ -155,6 +155,9 @@ log_disconnections = 0
 log_stats = 0
 `
 
+// connectTimeout returns the usual value of server_connect_timeout.
+func (c Config) connectTimeout() time.Duration { return c.Hold + 5*time.Second }
+
 // writeFiles brings PgBouncer's files up to date, and reports whether any has changed.
 func (p *process) writeFiles() (changed bool, err error) {
 	users, err := p.authFile()
@@ -168,7 +171,7 @@ func (p *process) writeFiles() (changed bool, err error) {
 			return false, fmt.Errorf("--ca-file: %w", err)
 		}
 	}
-	wait := p.Hold + 5*time.Second
+	wait := p.connectTimeout()
 	ini := fmt.Sprintf(iniTemplate, p.ServerPort, p.address.Addr(), p.address.Port(), p.Size, wait.Seconds(),
 		max(2*wait, defaultQueryWait).Seconds())
 	if p.program.tracksPreparedStatements() {

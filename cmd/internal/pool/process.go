@@ -28,6 +28,8 @@ type process struct {
 	dir     string // its working directory
 	console *pgconn.Config
 	users   map[string]string // a random password for each user that it has known
+
+	failedHandshakes chan struct{} // run is the only sender
 }
 
 // serve runs PgBouncer, calls ready when that accepts clients, and returns the reason for its end.
@@ -46,13 +48,14 @@ func (p *process) serve(ctx context.Context, ready func()) error {
 	defer running.Wait()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	running.Go(func() { end(p.program.run(ctx, p.dir, p.Log)) })
+	running.Go(func() { end(p.run(ctx)) })
 	if err := p.command(ctx, func(*bouncer.Console) error { return nil }); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	p.Log.Info("pool is ready", "address", p.address.String(), "pgbouncer", fmt.Sprintf("%d.%d", p.program.major, p.program.minor))
 	ready()
 	running.Go(func() { p.keepFilesCurrent(ctx) })
+	running.Go(func() { end(p.expireFailedLogins(ctx)) })
 	for ctx.Err() == nil {
 		if err := p.pauseForCutover(ctx); err != nil {
 			return cmp.Or(context.Cause(ctx), err) // The next process is not paused.
@@ -79,6 +82,7 @@ func (p *process) prepare() error {
 	// These would otherwise come from the application's variables in the environment.
 	p.console.Password, p.console.RuntimeParams, p.console.ValidateConnect = rand.Text(), nil, nil
 	p.users = map[string]string{adminUser: p.console.Password}
+	p.failedHandshakes = make(chan struct{}, 1)
 	_, err = p.writeFiles()
 	// The proxy may be root, so PgBouncer's account must not be able to replace the files that it writes.
 	return errors.Join(err, os.Mkdir(sockets, 0o700), p.program.giveOwnership(sockets), os.Chmod(p.dir, 0o711))
@@ -156,10 +160,7 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 	for osproc.Sleep(ctx, refreshInterval) == nil {
 		changed, err := p.writeFiles()
 		if needsReload = needsReload || changed; needsReload && err == nil {
-			err = p.command(ctx, func(c *bouncer.Console) error {
-				_, err := c.Query("RELOAD", bouncer.ResponseTimeout)
-				return err
-			})
+			err = p.exec(ctx, "RELOAD")
 			needsReload = err != nil
 		}
 		if text := fmt.Sprint(err); text != logged {
@@ -169,6 +170,35 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// expireFailedLogins briefly lowers server_connect_timeout after each failed handshake, until ctx is done. PgBouncer runs one server
+// login at a time, so it opens no connection until one that it has overlooked times out. RECONNECT would end that login too, but would
+// also close the connections that work. After an error, the timeout may still be low.
+func (p *process) expireFailedLogins(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-p.failedHandshakes:
+		}
+		// The logins that the proxy holds for lack of a primary must finish first, because PgBouncer rejects clients after a timeout.
+		p.await(ctx, func(t proxy.Topology) bool { return t.Primary.Address != "" })
+		for _, timeout := range []time.Duration{failedLoginTimeout, p.connectTimeout()} {
+			_ = osproc.Sleep(ctx, failedLoginTimeout)
+			if err := p.exec(ctx, fmt.Sprintf("SET server_connect_timeout = '%f'", timeout.Seconds())); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// exec runs a command that returns no rows.
+func (p *process) exec(ctx context.Context, sql string) error {
+	return p.command(ctx, func(c *bouncer.Console) error {
+		_, err := c.Query(sql, bouncer.ResponseTimeout)
+		return err
+	})
 }
 
 // command calls f with a new session of the console, and repeats that until it succeeds or commandTimeout has passed.

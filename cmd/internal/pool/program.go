@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"os/user"
@@ -80,16 +79,20 @@ func (p program) giveOwnership(path string) error {
 // tracksPreparedStatements reports whether named prepared statements work in transaction mode.
 func (p program) tracksPreparedStatements() bool { return p.major > 1 || p.minor >= 21 }
 
-// run runs PgBouncer with the files in dir, and passes its output to log. It kills it when ctx is done. The error is never nil.
-func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
+// overlooksFailedHandshakes reports whether a server login can remain in progress after its TLS handshake has failed
+// (https://github.com/pgbouncer/pgbouncer/pull/796).
+func (p program) overlooksFailedHandshakes() bool { return p.major == 1 && p.minor < 19 }
+
+// run runs PgBouncer, and passes its output to the log. It kills it when ctx is done. The error is never nil.
+func (p *process) run(ctx context.Context) error {
 	// The kernel kills PgBouncer when this thread exits, so that a killed proxy leaves its port free for the next one.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	attr := p.account
+	attr := p.program.account
 	attr.DieWithParent = true
 	attr.NewGroup = true // An interrupt from the terminal is for the proxy.
-	cmd := exec.CommandContext(ctx, p.path, iniFile)
-	cmd.Dir = dir
+	cmd := exec.CommandContext(ctx, p.program.path, iniFile)
+	cmd.Dir = p.dir
 	cmd.Env = []string{} // With NOTIFY_SOCKET, PgBouncer would report its own state as that of the proxy's unit.
 	cmd.SysProcAttr = attr.SysProcAttr()
 	output, err := cmd.StderrPipe()
@@ -107,13 +110,17 @@ func (p program) run(ctx context.Context, dir string, log *slog.Logger) error {
 		if !found {
 			message = lines.Text()
 		}
+		mayBeOverlooked := p.program.overlooksFailedHandshakes() && strings.HasPrefix(message, "WARNING TLS handshake error")
+		if mayBeOverlooked && len(p.failedHandshakes) == 0 {
+			p.failedHandshakes <- struct{}{}
+		}
 		if !strings.HasPrefix(message, "LOG ") {
 			lastProblem = message
 			attributes := []any{"message", message}
 			if strings.Contains(message, "server login failed") && strings.Contains(message, "password authentication failed") {
 				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users")
 			}
-			limit.Do(func() { log.Warn("PgBouncer reports a problem", attributes...) })
+			limit.Do(func() { p.Log.Warn("PgBouncer reports a problem", attributes...) })
 		}
 	}
 	_ = cmd.Wait()
