@@ -153,7 +153,7 @@ query_wait_timeout = %.0f
 log_connections = 0
 log_disconnections = 0
 log_stats = 0
-`
+` + systemSettings
 
 // connectTimeout returns the usual value of server_connect_timeout.
 func (c Config) connectTimeout() time.Duration { return c.Hold + 5*time.Second }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"os"
 	"sync"
 	"time"
 
@@ -34,6 +35,7 @@ type Pool struct {
 	Config
 	address netip.AddrPort
 	program program
+	port    *os.File // the socket that reserves address, or nil
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -71,6 +73,7 @@ func Start(ctx context.Context, c Config) (*Pool, error) {
 func (p *Pool) Close() {
 	p.stop()
 	p.running.Wait()
+	_ = p.port.Close()
 }
 
 // supervise starts PgBouncer again whenever it exits. It sends the result of the first start to started.

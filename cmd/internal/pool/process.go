@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -64,16 +63,16 @@ func (p *process) serve(ctx context.Context, ready func()) error {
 	return context.Cause(ctx)
 }
 
-// prepare tests the port, and creates PgBouncer's files and the directory of its console's socket.
-func (p *process) prepare() error {
+// prepare reserves the port, and creates PgBouncer's files and the directory of its console's socket.
+func (p *process) prepare() (err error) {
 	// If another program has the port, PgBouncer still starts, with only its Unix socket. The pool would then appear ready
 	// while the application connects to that program.
-	probe, err := net.Listen("tcp", p.address.String())
-	if err != nil {
-		return fmt.Errorf("--listen: %w; specify a free port, such as 127.0.0.1:6543", err)
+	if p.port == nil {
+		if p.port, err = p.program.reservePort(p.address); err != nil {
+			return fmt.Errorf("--listen %s: %w; specify a free port, such as 127.0.0.1:6543", p.address, err)
+		}
 	}
-	_ = probe.Close()
-	// The console's password goes only to this socket, because any local user could listen on the port after PgBouncer has exited.
+	// The console's password goes only to this socket, which no other account can replace.
 	sockets := filepath.Join(p.dir, socketDir)
 	query := url.Values{"host": {sockets}, "port": {strconv.Itoa(int(p.address.Port()))}, "user": {adminUser}}
 	if p.console, err = pgconn.ParseConfig("postgres:///pgbouncer?" + query.Encode()); err != nil {
