@@ -177,7 +177,7 @@ func (p *process) writeFiles() (changed bool, err error) {
 	if p.program.tracksPreparedStatements() {
 		ini += "max_prepared_statements = 200\n"
 	}
-	files := map[string]string{iniFile: ini, "ca.crt": string(cas), "users": users}
+	files := map[string]string{iniFile: ini, "ca.crt": string(cas)}
 	for name, text := range files {
 		path := filepath.Join(p.dir, name)
 		written, err := atomicfile.WriteIfChanged(path, []byte(text), 0o600)
@@ -189,7 +189,15 @@ func (p *process) writeFiles() (changed bool, err error) {
 		}
 		changed = changed || written
 	}
-	return changed, nil
+	if users == p.authText {
+		return changed, nil
+	}
+	// PgBouncer reads the file only at its start and for RELOAD, so it does not see a partial write.
+	_, err = p.auth.WriteAt([]byte(users), 0)
+	if err = errors.Join(err, p.auth.Truncate(int64(len(users)))); err == nil {
+		p.authText = users
+	}
+	return true, err
 }
 
 // DriverSettings returns one line for each driver, with its name and its connection string. The application adds the user, the

@@ -28,6 +28,9 @@ type process struct {
 	console *pgconn.Config
 	users   map[string]string // a random password for each user that it has known
 
+	auth     *os.File // its auth_file
+	authText string   // the contents of auth
+
 	failedHandshakes chan struct{} // run is the only sender
 }
 
@@ -39,6 +42,10 @@ func (p *process) serve(ctx context.Context, ready func()) error {
 		return fmt.Errorf("create the pool's directory: %w; set TMPDIR to a writable directory", err)
 	}
 	defer func() { _ = os.RemoveAll(p.dir) }()
+	if p.auth, err = createAuthFile(filepath.Join(p.dir, "users")); err != nil {
+		return fmt.Errorf("create the pool's password file: %w", err)
+	}
+	defer func() { _ = p.auth.Close() }()
 	if err := p.prepare(); err != nil {
 		return err
 	}

@@ -93,6 +93,7 @@ func (p *process) run(ctx context.Context) error {
 	attr.NewGroup = true // An interrupt from the terminal is for the proxy.
 	cmd := exec.CommandContext(ctx, p.program.path, iniFile)
 	cmd.Dir = p.dir
+	cmd.Stdin = p.auth
 	cmd.Env = []string{} // With NOTIFY_SOCKET, PgBouncer would report its own state as that of the proxy's unit.
 	cmd.SysProcAttr = attr.SysProcAttr()
 	output, err := cmd.StderrPipe()

@@ -34,3 +34,13 @@ func (p program) reservePort(address netip.AddrPort) (*os.File, error) {
 	}
 	return os.NewFile(uintptr(fd), address.String()), nil
 }
+
+// createAuthFile returns a file in memory, which cannot outlive a killed proxy. For a process that has the file as its standard input,
+// path refers to it.
+func createAuthFile(path string) (*os.File, error) {
+	if err := os.Symlink("/proc/self/fd/0", path); err != nil {
+		return nil, err
+	}
+	fd, err := unix.MemfdCreate("users", unix.MFD_CLOEXEC)
+	return os.NewFile(uintptr(fd), path), os.NewSyscallError("memfd_create", err)
+}

@@ -18,3 +18,7 @@ func (program) reservePort(address netip.AddrPort) (*os.File, error) {
 	}
 	return nil, probe.Close()
 }
+
+func createAuthFile(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+}
