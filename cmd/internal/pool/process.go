@@ -107,7 +107,9 @@ func (p *process) pauseForCutover(ctx context.Context) error {
 	isWithdrawn := func(t proxy.Topology) bool { return !t.Cutover }
 	// A pool that is growing would begin its next login between the check for logins and PAUSE. At a size of 1, only an empty
 	// pool begins one. A size of 0 means no limit in recent releases.
-	if err := pause.Prepare(ctx, p.console, poolSizeSQL(1)); err != nil {
+	if err := pause.Prepare(ctx, p.console, poolSizeSQL(1)); ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		p.Log.Warn("failed to pause the pool for a cutover", "error", err)
 		if pause.Console() != nil { // The size may have been changed.
 			if err := p.resume(ctx, pause.Console()); err != nil {
@@ -117,7 +119,10 @@ func (p *process) pauseForCutover(ctx context.Context) error {
 		p.await(ctx, isWithdrawn)
 		return nil
 	}
-	if err := pause.Begin(topology.PauseTimeout); err != nil {
+	// The leader's wait began with the announcement. After that wait, PAUSE succeeds only because the leader aborts the transactions.
+	if err := pause.Begin(max(topology.PauseTimeout-time.Since(began), 0).Round(time.Millisecond)); ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		p.Log.Warn("failed to drain the pool for a cutover", "error", err)
 	} else {
 		p.Cluster.SetPaused(true)
@@ -133,7 +138,7 @@ func (p *process) pauseForCutover(ctx context.Context) error {
 		return err
 	}
 	p.Log.Info("resumed the pool", "duration", time.Since(began).Round(time.Millisecond))
-	if !isOver {
+	if !isOver && ctx.Err() == nil {
 		p.Log.Warn("the cutover takes longer than --hold, so transactions may fail", "hold", p.Hold)
 		p.await(ctx, isWithdrawn)
 	}
@@ -171,7 +176,7 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 		}
 		if text := fmt.Sprint(err); text != logged {
 			logged = text
-			if err != nil {
+			if err != nil && ctx.Err() == nil {
 				p.Log.Warn("failed to update the pool's logins and CA certificates; it keeps the previous ones", "error", err)
 			}
 		}

@@ -124,6 +124,8 @@ func (p *process) run(ctx context.Context) error {
 			limit.Do(func() { p.Log.Warn("PgBouncer reports a problem", attributes...) })
 		}
 	}
-	_ = cmd.Wait()
+	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() <= 0 { // A signal has stopped it, so its last warning is not the reason.
+		return fmt.Errorf("PgBouncer exited (%v)", cmd.ProcessState)
+	}
 	return fmt.Errorf("PgBouncer exited (%v): %s", cmd.ProcessState, lastProblem)
 }
