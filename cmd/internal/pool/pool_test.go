@@ -5,6 +5,7 @@ package pool
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -23,6 +24,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/proxy"
@@ -172,7 +174,7 @@ func (b *testbed) query(conn *pgx.Conn) <-chan error {
 func (b *testbed) process() *process {
 	dir, err := os.Readlink(osproc.ProcPath(b.pid(), "cwd"))
 	require.NoError(b.t, err)
-	logins, err := os.ReadFile(filepath.Join(dir, "users"))
+	logins, err := os.ReadFile(osproc.ProcPath(b.pid(), "fd/0"))
 	require.NoError(b.t, err)
 	password := regexp.MustCompile(adminUser + `" "(.*)"`).FindSubmatch(logins)[1]
 	console, err := pgconn.ParseConfig(fmt.Sprintf("host=%s/%s port=%d user=%s password=%s dbname=pgbouncer", dir, socketDir,
@@ -207,7 +209,8 @@ func TestPool(t *testing.T) {
 	for _, variable := range []string{"PGREGENT_PGBOUNCER_SYSTEM", "PGREGENT_PGBOUNCER"} {
 		for name, test := range map[string]func(*testing.T, Config){
 			"cutover": testCutover, "endless cutover": testEndlessCutover, "logins": testLogins, "certificates": testCertificates,
-			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing,
+			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing, "failed handshake": testFailedHandshake,
+			"no password file": testNoPasswordFile, "late drain": testLateDrain, "stop while draining": testStopWhileDraining,
 		} {
 			t.Run(variable+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -339,19 +342,132 @@ func testCrash(t *testing.T, c Config) {
 	b.eventually("PgBouncer runs again", func() bool { return strings.Count(b.log(), "pool is ready") == 2 })
 	require.NoError(t, <-b.query(b.mustConnect()))
 
-	// Another program takes the port. It must get no login, and the pool must not report that it is ready.
-	require.NoError(t, os.Remove(c.UsersFile)) // No start succeeds until the test has the port.
+	_, err := b.connect("wrong", patience)
+	require.Error(t, err)
+	b.eventually("the login is reported", func() bool { return strings.Contains(b.log(), "authentication failed") })
+	require.NoError(t, os.Remove(c.UsersFile)) // PgBouncer stays down until the file is back.
 	require.NoError(t, syscall.Kill(b.pid(), syscall.SIGKILL))
-	var other net.Listener
-	b.eventually("the port is free", func() bool { other, _ = net.Listen("tcp", c.Listen); return other != nil })
+	b.eventually("a start fails", func() bool { return strings.Count(b.log(), "the pool has stopped") >= 3 })
+	assert.NotRegexp(t, "PgBouncer exited.*authentication failed", b.log(), "an earlier warning is not the reason for the exit")
+	for _, address := range []string{c.Listen, fmt.Sprint(":", b.address.Port())} {
+		_, err = net.Listen("tcp", address)
+		require.ErrorIs(t, err, syscall.EADDRINUSE, "another program could get the application's connections")
+	}
 	require.NoError(t, os.WriteFile(c.UsersFile, nil, 0o600))
-	b.eventually("the port is reported", func() bool { return strings.Contains(b.log(), "specify a free port") })
-	require.NoError(t, other.(*net.TCPListener).SetDeadline(time.Now().Add(10*time.Millisecond)))
-	_, err := other.Accept()
-	require.ErrorIs(t, err, os.ErrDeadlineExceeded)
-	require.NoError(t, other.Close())
 	b.eventually("PgBouncer runs again", func() bool { return strings.Count(b.log(), "pool is ready") == 3 })
 	require.NoError(t, <-b.query(b.mustConnect()))
+
+	_, err = Start(t.Context(), c)
+	require.ErrorContains(t, err, "specify a free port", "two pools must not share a port")
+	b.Close()
+	require.NoError(t, <-b.query(start(t, c).mustConnect()), "the connections of a former pool must not block the port")
+}
+
+// testNoPasswordFile checks the files that a killed proxy would leave behind.
+func testNoPasswordFile(t *testing.T, c Config) {
+	b := start(t, c)
+	dir := osproc.ProcPath(b.pid(), "cwd")
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	for _, file := range files {
+		if file.Type().IsRegular() {
+			text, err := os.ReadFile(filepath.Join(dir, file.Name()))
+			require.NoError(t, err)
+			require.NotContains(t, string(text), "quoted", file.Name())
+		}
+	}
+}
+
+// interceptLogins puts a relay between the pool and its server. A function that is sent to the channel gets the next connection
+// before the server does.
+func interceptLogins(t *testing.T, c *Config) chan<- func(net.Conn) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = listener.Close() })
+	address := fmt.Sprint("127.0.0.1:", c.ServerPort)
+	c.ServerPort = listener.Addr().(*net.TCPAddr).Port
+	faults := make(chan func(net.Conn), 2)
+	forward := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		_ = to.Close()
+	}
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			if len(faults) > 0 {
+				(<-faults)(client)
+			}
+			if server, err := net.Dial("tcp", address); err == nil {
+				go forward(server, client)
+				go forward(client, server)
+			}
+		}
+	}()
+	return faults
+}
+
+// ignoreLogin sends no response, and returns when PgBouncer gives up.
+func ignoreLogin(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }
+
+// testFailedHandshake shows the pool what it sees when PgBouncer overlooks a failure: an error in the log, and a login that remains
+// in progress.
+func testFailedHandshake(t *testing.T, c Config) {
+	c.Hold = time.Hour
+	faults := interceptLogins(t, &c)
+	b := start(t, c)
+	open, next := b.mustConnect(), b.mustConnect()
+	tx, err := open.Begin(t.Context())
+	require.NoError(t, err)
+	faults <- func(conn net.Conn) {
+		_, _ = io.CopyN(io.Discard, conn, 8) // SSLRequest
+		_, _ = io.WriteString(conn, "S")
+		_, _ = io.CopyN(io.Discard, conn, 1) // The handshake has begun.
+		b.awaitCount("sv_login", "1")
+		_ = conn.Close()
+	}
+	if b.program.minor < 19 {
+		faults <- ignoreLogin
+	}
+	require.NoError(t, <-b.query(next))
+	require.NoError(t, tx.Commit(t.Context()))
+	b.awaitCount("sv_idle", "2") // The working connection is kept.
+	b.eventually("a login may again last as long as the proxy holds it", func() bool {
+		var settings []map[string]string
+		_ = b.process().command(t.Context(), func(c *bouncer.Console) (err error) {
+			settings, err = c.Query("SHOW CONFIG", patience)
+			return err
+		})
+		return slices.ContainsFunc(settings, func(s map[string]string) bool { return s["key"] == "server_connect_timeout" && s["value"] == "3605" })
+	})
+}
+
+// testLateDrain checks that the pool reports no success for a transaction that the leader has aborted. The leader's wait includes the
+// pool's wait for a server login.
+func testLateDrain(t *testing.T, c Config) {
+	faults := interceptLogins(t, &c)
+	b := start(t, c)
+	open, next := b.mustConnect(), b.mustConnect()
+	tx, err := open.Begin(t.Context())
+	require.NoError(t, err)
+	faults <- ignoreLogin
+	held := b.query(next)
+	b.awaitCount("sv_login", "1")
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
+	_, err = tx.Exec(t.Context(), "SELECT pg_sleep(2.8), pg_terminate_backend(pg_backend_pid())")
+	require.Error(t, err)
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover = false })
+	require.NoError(t, <-held)
+	require.Contains(t, b.log(), "failed to drain the pool")
+}
+
+func testStopWhileDraining(t *testing.T, c Config) {
+	b := start(t, c)
+	_, err := b.mustConnect().Begin(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, <-b.query(b.mustConnect()))
+	b.cluster.change(func(t *proxy.Topology) { t.Cutover = true })
+	b.awaitCount("sv_idle", "0")
+	b.Close()
+	require.NotRegexp(t, "stopped responding|cannot be paused|--hold", b.log())
 }
 
 //make:test
