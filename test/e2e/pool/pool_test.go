@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -213,17 +214,39 @@ func (b *testbed) testFrozenProxy(t *testing.T) {
 	usual := l.longestSince(began, other)
 	requireExcused(t, l.failures())
 
+	leader := b.c.AwaitHealthy()
 	frozen.Signal(syscall.SIGSTOP)
 	defer frozen.Signal(syscall.SIGCONT)
 	began = time.Now()
 	b.switchover()
 	frozen.Signal(syscall.SIGCONT)
+	thawedAt := time.Now()
+	l.awaitCommits()
+	assert.Less(t, time.Since(thawedAt), 10*time.Second, "the thawed pool must not wait for server_connect_timeout")
 	failed := l.finish()
 	requireExcused(t, slices.DeleteFunc(failed, func(x transaction) bool { return x.program.app == frozen }))
 	longest := l.longestSince(began, other)
 	t.Logf("the longest transaction on %s took %v, and %v without the fault", other.Name, longest, usual)
 	// A switchover may take twice as long as the one before it on a busy machine.
 	require.Less(t, longest, boundedWait+2*usual)
+
+	// That margin could hide a longer wait, so the wait is also measured by itself, from the announcement until the leader goes on.
+	pausedAt, attributes := lastLogEntry(t, other.Member, "paused the pool for a cutover duration=")
+	draining, err := time.ParseDuration(attributes)
+	require.NoError(t, err)
+	gaveUpAt, _ := lastLogEntry(t, leader, "a pool has not confirmed its pause")
+	require.WithinRange(t, gaveUpAt, began.Add(boundedWait), pausedAt.Add(-draining).Add(boundedWait+boundedWait/10))
+}
+
+// lastLogEntry returns the time of the last entry that starts with prefix, and the rest of its line.
+func lastLogEntry(t *testing.T, m *initrig.Member, prefix string) (at time.Time, rest string) {
+	t.Helper()
+	entries := regexp.MustCompile(`(?m)^(\S+ \S+) \w+: `+regexp.QuoteMeta(prefix)+`(.*)`).FindAllStringSubmatch(m.Log(), -1)
+	require.NotEmpty(t, entries, "%s has not logged %q", m.Name, prefix)
+	last := entries[len(entries)-1]
+	at, err := time.ParseInLocation("2006-01-02 15:04:05,000", last[1], time.Local)
+	require.NoError(t, err)
+	return at, last[2]
 }
 
 // testKilledPgBouncer checks that the proxy starts a new PgBouncer, and pauses that one in the next switchover.
