@@ -45,6 +45,7 @@ type WatchConfig struct {
 	Name string
 	// HasPool asks the leader to announce planned stops of the primary in Topology.Cutover, and to wait up to 2 s for
 	// [Watcher.SetPaused] before each. Set it if the program can let its open transactions finish and hold new ones.
+	// It requires Token, or a user or client certificate with the role operator.
 	HasPool bool
 	// StateFile, if not empty, is where the Watcher saves the members' addresses, the trusted CAs and the latest term. With it,
 	// a restarted program finds a cluster whose members or CA have been replaced since the token was created. It holds no

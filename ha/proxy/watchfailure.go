@@ -51,7 +51,7 @@ func (c failureCause) remedy(usesToken bool) string {
 	case c == causeCredentials && usesToken:
 		return newToken
 	case c == causeCredentials:
-		return "restart the proxy with a user name and password, or a client certificate, that has the role read"
+		return "restart the proxy with a user name and password, or a client certificate, that has the role read (operator for a pool)"
 	case c == causeUnknownCA && usesToken:
 		return "the proxy does not know the CA of the member's certificate; if the cluster's CA was replaced, " + newToken
 	case c == causeUnknownCA:

@@ -73,7 +73,7 @@ func (s *settings) authenticate(req *http.Request) (principal caller, known bool
 
 // authorizeWrite applies access control to a state-changing request. It checks the origin, the allowlist, the client
 // certificate, and then the caller's identity and role.
-func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
+func (s *settings) authorizeWrite(a *API, x *exchange, need Role) *textResponse {
 	if rejection := s.rejectCrossSiteRequest(x.req); rejection != nil {
 		return rejection
 	}
@@ -84,7 +84,7 @@ func (s *settings) authorizeWrite(a *API, x *exchange) *textResponse {
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
 		return &textResponse{http.StatusForbidden, "client certificate required"}
 	}
-	return s.authorize(x, a.authenticateThrottled(x), x.endpoint.Role)
+	return s.authorize(x, a.authenticateThrottled(x), need)
 }
 
 // certificateRole returns the role of a verified client certificate's common name.

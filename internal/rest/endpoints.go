@@ -168,12 +168,12 @@ func readEndpoints() []Endpoint {
 			{topology.ParamName, "", "The proxy's name."},
 			{topology.ParamPrimary, "", "The member to which the proxy sends clients."},
 			{topology.ParamPool, "", "If not empty, the stream announces each planned stop of the primary in the field cutover. The " +
-				"leader first waits up to 2 s for its acknowledgment."},
+				"leader first waits up to 2 s for its acknowledgment. This requires a proxy token, or write access with the role operator."},
 			{topology.ParamPaused, "", "The value of cutover for which the proxy has paused its pool."},
 		},
 		Result: topology.Snapshot{},
 		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",
-			403: "The proxy token is invalid.", 503: "The member is starting, or too many streams are open."},
+			403: "The proxy token is invalid, or the caller may not set pool.", 503: "The member is starting, or too many streams are open."},
 	}, {
 		Method: "GET", Path: "/store", ID: "getDCSSnapshot", Extension: true, serve: serveSnapshot,
 		Description: "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",

@@ -214,7 +214,7 @@ func (a *API) serveWrite(x *exchange) {
 		x.w.Header()["X-Request-Id"] = []string{x.requestID}
 	}
 	defer x.writeAuditLog()
-	rejection := x.settings.authorizeWrite(a, x)
+	rejection := x.settings.authorizeWrite(a, x, x.endpoint.Role)
 	if rejection == nil {
 		rejection = x.endpoint.serve(a, x)
 	}

@@ -38,6 +38,12 @@ func (a *API) getTopology(x *exchange) *textResponse {
 	if rejection := x.verifyProxyToken(); rejection != nil {
 		return rejection
 	}
+	// A pool can delay every planned stop of the primary, so the right to read is not enough.
+	if x.query().Get(topology.ParamPool) != "" && !x.hasProxyToken() {
+		if rejection := x.settings.authorizeWrite(a, x, RoleOperator); rejection != nil {
+			return rejection
+		}
+	}
 	proxy := x.callingProxy()
 	if strings.Contains(x.req.Header.Get("Accept"), topology.ContentType) {
 		return a.streamTopology(x, proxy)

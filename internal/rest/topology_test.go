@@ -28,6 +28,19 @@ func TestProxyDescriptionIsPrintable(t *testing.T) {
 	}
 }
 
+// A pool can delay a switchover, so it needs the right to request one. The tests of package proxy cover proxy tokens.
+func TestPoolNeedsWriteAccess(t *testing.T) {
+	const path = topology.Path + "?pool=true"
+	for user, want := range map[string]int{"unknown": 401, "monitor": 403, "ops": 200} {
+		code, _, _ := call(primaryNode(), roles(), "GET", path, "", user, user+"-secret")
+		require.Equal(t, want, code, user)
+	}
+	for want, options := range map[int]Options{401: roles(), 403: {ClientCert: true}, 200: {}} {
+		code, _, _ := call(primaryNode(), options, "GET", path, "")
+		require.Equal(t, want, code, "without credentials")
+	}
+}
+
 func TestStandbyReportsThatItIsImpaired(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Report)

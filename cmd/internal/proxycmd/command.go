@@ -106,7 +106,7 @@ func Command(version string) *cobra.Command {
 	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,
 		"balance one client's TLS sessions too; its encrypted cancel requests may be lost")
 	f.StringSliceVar(&o.cluster.urls, "url", nil, "`URL` of a member's REST API, instead of a token; may be repeated")
-	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read")
+	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read (operator for --pool)")
 	f.StringVar(&o.cluster.passwordFile, "password-file", "", "with --url, the `file` that contains that user's password")
 	f.StringVar(&o.cluster.caFile, "ca-file", "", "with --url, the `file` of the CAs to trust (default: the system's)")
 	f.StringVar(&o.cluster.certFile, "cert-file", "", "with --url, the `file` of a client certificate")
