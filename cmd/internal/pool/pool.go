@@ -25,8 +25,7 @@ const (
 	restartInterval = time.Second
 	// refreshInterval is how often the files are compared with their sources.
 	refreshInterval = 2 * time.Second
-	// failedLoginTimeout is server_connect_timeout after a failed handshake. It is longer than the third of a second between
-	// PgBouncer's checks of that timeout.
+	// failedLoginTimeout is server_connect_timeout after a failed handshake.
 	failedLoginTimeout = 500 * time.Millisecond
 )
 

@@ -187,6 +187,9 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 // login at a time, so it opens no connection until one that it has overlooked times out. RECONNECT would end that login too, but would
 // also close the connections that work. After an error, the timeout may still be low.
 func (p *process) expireFailedLogins(ctx context.Context) error {
+	setTimeout := func(d time.Duration) error {
+		return p.exec(ctx, fmt.Sprintf("SET server_connect_timeout = '%f'", d.Seconds()))
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -195,11 +198,11 @@ func (p *process) expireFailedLogins(ctx context.Context) error {
 		}
 		// The logins that the proxy holds for lack of a primary must finish first, because PgBouncer rejects clients after a timeout.
 		p.await(ctx, func(t proxy.Topology) bool { return t.Primary.Address != "" })
-		for _, timeout := range []time.Duration{failedLoginTimeout, p.connectTimeout()} {
-			_ = osproc.Sleep(ctx, failedLoginTimeout)
-			if err := p.exec(ctx, fmt.Sprintf("SET server_connect_timeout = '%f'", timeout.Seconds())); err != nil {
-				return err
-			}
+		_ = osproc.Sleep(ctx, failedLoginTimeout)
+		err := setTimeout(failedLoginTimeout)
+		_ = osproc.Sleep(ctx, time.Second) // PgBouncer checks its timeouts three times per second.
+		if err = errors.Join(err, setTimeout(p.connectTimeout())); err != nil {
+			return err
 		}
 	}
 }
