@@ -33,7 +33,7 @@ type Server struct {
 
 	postgres.Status
 	observedAt time.Duration // start of the observation that produced Status
-	// StandbyLostAt is when the stream of a synchronous standby was last found to have ended, or 0.
+	// StandbyLostAt is the latest time at which the stream of a synchronous standby may have ended.
 	StandbyLostAt time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
 	// upstream may since have been rewound, and have different WAL at the same positions. ReconnectedUnverified reports
@@ -321,7 +321,8 @@ func (s *Server) Run(ctx context.Context) {
 		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
-		if hasLostSyncStandby(l.lastStatus, seen) {
+		// While the server did not respond, a stream may have ended at any time.
+		if hasLostSyncStandby(l.lastStatus, seen) || !l.lastStatus.Responding {
 			s.StandbyLostAt = s.Host.Now()
 		}
 		s.updateExitWatch(ctx, l.lastStatus, seen)
