@@ -200,9 +200,9 @@ func (n *Node) acknowledgeAll() {
 }
 
 // admitClients lets clients connect. They see all data that existed when the server began to accept writes, including
-// unacknowledged commits.
+// unacknowledged commits. A server that is shutting down refuses every login, whatever its settings.
 func (n *Node) admitClients() {
-	if r := n.pg.walTipBeforeAdmission; r != nil && n.pg.isPrimary {
+	if r := n.pg.walTipBeforeAdmission; r != nil && n.pg.isPrimary && n.pg.state != pgStopping {
 		n.pg.walTipBeforeAdmission = nil
 		if r.parent != nil && r.parent.branch != r.branch {
 			r = r.parent // the end-of-recovery record has no visible data
