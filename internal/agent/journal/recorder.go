@@ -255,7 +255,9 @@ func (r *recorder) rememberActionDetails(m CycleSnapshot, a policy.Action) {
 		}
 		last.Crashed = last.Released && m.Lease.Metadata.Crashed
 		// A leader that lost the DCS also shuts down cleanly and releases the lease later, but it names no successor.
-		last.HandedOver = last.Released && !last.Crashed && m.Lease.Metadata.Target != ""
+		// One whose server has died during a switchover names a successor, but no end of its WAL.
+		stoppedCleanly := !last.Crashed && m.Lease.Metadata.End.LSN != 0
+		last.HandedOver = last.Released && stoppedCleanly && m.Lease.Metadata.Target != ""
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.wallTime.Sub(r.PatroniLastSeenAt) < time.Hour
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.LeaseRecord.Epoch
