@@ -33,8 +33,10 @@ type Server struct {
 
 	postgres.Status
 	observedAt time.Duration // start of the observation that produced Status
-	// StandbyLostAt is the latest time at which the stream of a synchronous standby may have ended.
+	// StandbyLostAt is when the stream of a synchronous standby was last found to have ended, or 0.
 	StandbyLostAt time.Duration
+	// RespondingSince is when the server last began to respond. Before that, a stream may have ended unnoticed.
+	RespondingSince time.Duration
 	// UpstreamLost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The
 	// upstream may since have been rewound, and have different WAL at the same positions. ReconnectedUnverified reports
 	// whether the receiver has then reconnected by itself.
@@ -321,9 +323,11 @@ func (s *Server) Run(ctx context.Context) {
 		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)
-		// While the server did not respond, a stream may have ended at any time.
-		if hasLostSyncStandby(l.lastStatus, seen) || !l.lastStatus.Responding {
+		if hasLostSyncStandby(l.lastStatus, seen) {
 			s.StandbyLostAt = s.Host.Now()
+		}
+		if seen.Responding && !l.lastStatus.Responding {
+			s.RespondingSince = s.Host.Now()
 		}
 		s.updateExitWatch(ctx, l.lastStatus, seen)
 		late := s.Host.Now()-begun > cycleObservationWait

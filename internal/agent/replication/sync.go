@@ -206,7 +206,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 		c.switchoverFrom = ""
 	}
 	// A standby may have streamed long after the last cycle that saw it, and must get a whole loop_wait to reconnect (invariant I6).
-	c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.Server.StandbyLostAt)
+	c.standbyLastSeenAt = max(c.standbyLastSeenAt, c.Server.StandbyLostAt, c.Server.RespondingSince)
 	c.reportProblems(wanted)
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the
