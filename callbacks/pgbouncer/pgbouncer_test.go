@@ -118,7 +118,7 @@ func TestLongTransaction(t *testing.T) {
 	inTxn, other := dial(t, s.DSN()), dial(t, s.DSN())
 	inTxn.must("BEGIN")
 	began := time.Now()
-	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions did not finish within 200ms")
+	require.ErrorContains(t, m.Pause(t.Context()), "did not finish within 200ms will be aborted: 1")
 	require.Less(t, time.Since(began), 2*time.Second)
 	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions", "Pause waits even if the pooler is already paused")
 	asked := other.ask()

@@ -211,6 +211,7 @@ func TestPool(t *testing.T) {
 			"cutover": testCutover, "endless cutover": testEndlessCutover, "logins": testLogins, "certificates": testCertificates,
 			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing, "failed handshake": testFailedHandshake,
 			"no password file": testNoPasswordFile, "late drain": testLateDrain, "stop while draining": testStopWhileDraining,
+			"changed password": testChangedPassword,
 		} {
 			t.Run(variable+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -320,6 +321,20 @@ func testLogins(t *testing.T, c Config) {
 		_, err := b.connect(password, patience)
 		return err != nil && strings.Contains(err.Error(), "authentication failed")
 	})
+}
+
+// testChangedPassword changes the password on the server after the pool has logged in. PgBouncer words that failure differently.
+func testChangedPassword(t *testing.T, c Config) {
+	port, ca := startServer(t)
+	b := start(t, newConfig(t, c.Program, port, ca))
+	first, second := b.mustConnect(), b.mustConnect()
+	_, err := first.Exec(t.Context(), "BEGIN; ALTER ROLE app PASSWORD 'new'; COMMIT; BEGIN")
+	require.NoError(t, err)
+	waiting := b.query(second)
+	b.eventually("the failure is logged", func() bool { return strings.Contains(b.log(), "password authentication failed") })
+	b.Close()
+	require.Error(t, <-waiting)
+	require.Contains(t, b.log(), "the role's current password")
 }
 
 func testCertificates(t *testing.T, c Config) {

@@ -126,7 +126,7 @@ func (p *process) pauseForCutover(ctx context.Context) error {
 		p.Log.Warn("failed to drain the pool for a cutover", "error", err)
 	} else {
 		p.Cluster.SetPaused(true)
-		p.Log.Info("paused the pool for a cutover", "duration", time.Since(began).Round(time.Millisecond))
+		p.Log.Info("paused the pool for a cutover", "drain_time", time.Since(began).Round(time.Millisecond))
 	}
 
 	held, cancel := context.WithDeadline(ctx, began.Add(p.Hold))
@@ -172,7 +172,9 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 		changed, err := p.writeFiles()
 		if needsReload = needsReload || changed; needsReload && err == nil {
 			err = p.exec(ctx, "RELOAD")
-			needsReload = err != nil
+			if needsReload = err != nil; !needsReload {
+				p.Log.Info("updated the pool's logins and CA certificates")
+			}
 		}
 		if text := fmt.Sprint(err); text != logged {
 			logged = text

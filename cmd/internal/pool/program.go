@@ -118,7 +118,7 @@ func (p *process) run(ctx context.Context) error {
 		if !strings.HasPrefix(message, "LOG ") {
 			lastProblem = message
 			attributes := []any{"message", message}
-			if strings.Contains(message, "server login failed") && strings.Contains(message, "password authentication failed") {
+			if strings.Contains(message, "password authentication failed for user") {
 				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users")
 			}
 			limit.Do(func() { p.Log.Warn("PgBouncer reports a problem", attributes...) })

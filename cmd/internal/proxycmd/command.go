@@ -28,7 +28,7 @@ When the leader changes, the proxy resets the connections to the former one at o
 the next one accepts writes. It does not terminate TLS or authenticate clients.
 
 With --pool, it runs the system's PgBouncer in transaction mode in front of itself, and pauses it during planned
-operations, which then fail no transaction. Pass the application's login in PGUSER and PGPASSWORD.
+operations, which wait up to 2 s for open transactions. Pass the application's login in PGUSER and PGPASSWORD.
 
 It needs a token from "pgregent token create --proxy", in a file or in the variable ` + tokenVariable + `.
 For a cluster that "pgregent init" did not create, pass --url instead.`
@@ -202,10 +202,13 @@ func logPrimaryUntilDone(ctx context.Context, source proxy.Source, log *slog.Log
 	var logged proxy.Server
 	for {
 		current, outdated := source.Topology()
+		if current.Cutover { // Only the logins that the pool has begun still go to the stopping primary.
+			current.Primary = proxy.Server{}
+		}
 		switch current.Primary {
 		case logged:
 		case proxy.Server{}:
-			log.Info("no primary: holding new connections")
+			log.Info("holding new connections until a primary is ready for them")
 		default:
 			log.Info("forwarding to the primary", "member", current.Primary.Name, "address", current.Primary.Address)
 		}

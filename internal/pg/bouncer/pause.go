@@ -79,7 +79,7 @@ func (p *Pause) Begin(timeout time.Duration) error {
 		case t.transactions == 0 && t.sessions > 0:
 			return fmt.Errorf("%d sessions will be disconnected: their pool_mode is session, so they keep their server connections", t.sessions)
 		case time.Since(began) >= timeout:
-			return fmt.Errorf("%d transactions did not finish within %v and will be aborted", t.transactions, timeout)
+			return fmt.Errorf("transactions that did not finish within %v will be aborted: %d", timeout, t.transactions)
 		}
 	}
 	return unresponsiveError(err)

@@ -231,7 +231,7 @@ func (b *testbed) testFrozenProxy(t *testing.T) {
 	require.Less(t, longest, boundedWait+2*usual)
 
 	// That margin could hide a longer wait, so the wait is also measured by itself, from the announcement until the leader goes on.
-	pausedAt, attributes := lastLogEntry(t, other.Member, "paused the pool for a cutover duration=")
+	pausedAt, attributes := lastLogEntry(t, other.Member, "paused the pool for a cutover drain_time=")
 	draining, err := time.ParseDuration(attributes)
 	require.NoError(t, err)
 	gaveUpAt, _ := lastLogEntry(t, leader, "a pool has not confirmed its pause")
