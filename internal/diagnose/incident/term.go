@@ -120,9 +120,13 @@ func (h *history) selfReportedTerms() (terms []term) {
 		switch {
 		case e.Kind == events.StoppedWrites:
 			delete(open, e.Member)
+			// An agent records a stop again if its predecessor has saved the event, but not the state that goes with it.
+			isRepeated := e.Reason == eventlog.ReasonLost && slices.ContainsFunc(terms, func(t term) bool {
+				return t.includes(e.Member, e.Epoch, 0) && t.endEvent != nil && !t.endEvent.At.Before(e.Since)
+			})
 			if isSameTerm {
 				terms[i].endEvent = e
-			} else if !e.Since.IsZero() {
+			} else if !e.Since.IsZero() && !isRepeated {
 				t.from, t.endEvent = e.Since, e
 				terms = append(terms, t)
 			}
