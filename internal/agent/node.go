@@ -378,6 +378,15 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	v := n.observe(ctx, n.revocation.LeaderUnreachable() && !n.stopping && !n.detaching)
 	rules := policy.Config{Dynamic: n.config.Dynamic}
 	d = n.deps.Decide(v, rules)
+	// If every read of the DCS is slow, the responses to a poll in the background are always too old by the next decision. The
+	// election would never end, and another member would eventually take over without this node's WAL (invariant I15). This node
+	// holds no lease and runs no primary, so the wait delays neither a renewal nor a fence.
+	awaitsPoll := d.Reason == policy.ReasonNoLeader && d.PollPeers && len(d.Actions) == 0 && !v.Lease.Open
+	if awaitsPoll && v.Now-began > policy.MaxPeerAge/2 && !policy.PeersPolledRecently(v) {
+		n.peers.PollAndWait(ctx)
+		v = n.buildPolicyView()
+		d = n.deps.Decide(v, rules)
+	}
 	// A decision is made again on a new read if it rests on cached data, and once more before data is replaced. The leader
 	// may have changed since the read, and the data that would be discarded may now be the most recent.
 	isConfirmed := false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -152,13 +153,24 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done f
 		got := p.Poll(ctx, members)
 		p.Inbox.Post(func() {
 			done()
-			for _, a := range got {
-				if p.responses[a.Member].requestedAt <= sent { // A later round may have finished first.
-					p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
-				}
-			}
+			p.recordResponses(sent, got)
 		})
 	})
+}
+
+// PollAndWait polls all other members and records their responses, within component.PeerTimeout. Only the loop may call it.
+func (p *Poller) PollAndWait(ctx context.Context) {
+	others := slices.DeleteFunc(slices.Clone(p.knownMembers()), func(m cluster.Member) bool { return m.Name == p.Self.Name || m.APIURL == "" })
+	sent := p.Host.Now()
+	p.recordResponses(sent, p.Poll(ctx, others))
+}
+
+func (p *Poller) recordResponses(sent time.Duration, got []api.PollResult) {
+	for _, a := range got {
+		if p.responses[a.Member].requestedAt <= sent { // A later round may have finished first.
+			p.responses[a.Member] = response{requestedAt: sent, status: a.Status, err: a.Err}
+		}
+	}
 }
 
 // Poll fetches the status of the members concurrently, each within component.PeerTimeout. The results are in the order
