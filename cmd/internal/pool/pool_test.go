@@ -451,7 +451,9 @@ func testFailedHandshake(t *testing.T, c Config) {
 			settings, err = c.Query("SHOW CONFIG", patience)
 			return err
 		})
-		return slices.ContainsFunc(settings, func(s map[string]string) bool { return s["key"] == "server_connect_timeout" && s["value"] == "3605" })
+		return slices.ContainsFunc(settings, func(s map[string]string) bool {
+			return s["key"] == "server_connect_timeout" && s["value"] == "3605"
+		})
 	})
 }
 

@@ -160,7 +160,9 @@ func (p *Poller) pollRound(ctx context.Context, members []cluster.Member, done f
 
 // PollAndWait polls all other members and records their responses, within component.PeerTimeout. Only the loop may call it.
 func (p *Poller) PollAndWait(ctx context.Context) {
-	others := slices.DeleteFunc(slices.Clone(p.knownMembers()), func(m cluster.Member) bool { return m.Name == p.Self.Name || m.APIURL == "" })
+	others := slices.DeleteFunc(slices.Clone(p.knownMembers()), func(m cluster.Member) bool {
+		return m.Name == p.Self.Name || m.APIURL == ""
+	})
 	sent := p.Host.Now()
 	p.recordResponses(sent, p.Poll(ctx, others))
 }
