@@ -83,6 +83,7 @@ func TestOnlyHandoverIsSwitchover(t *testing.T) {
 		m := cycleAt(100)
 		m.LeaseRecord = lease.Record{Holder: "a", Epoch: 1, State: lease.StateReleased}
 		m.Lease.Metadata.Target = target
+		m.Lease.Metadata.End.LSN = 0x3000000
 		r.rememberActionDetails(m, policy.Acquire{})
 		last := *r.acquisitionEvent.Last
 		last.Complete = true
