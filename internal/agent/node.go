@@ -382,7 +382,9 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	// election would never end, and another member would eventually take over without this node's WAL (invariant I15). This node
 	// holds no lease and runs no primary, so the wait delays neither a renewal nor a fence.
 	awaitsPoll := d.Reason == policy.ReasonNoLeader && d.PollPeers && len(d.Actions) == 0 && !v.Lease.Open
-	if awaitsPoll && v.Now-began > policy.MaxPeerAge/2 && !policy.PeersPolledRecently(v) {
+	isRepeated := n.report.Load().Reason == string(d.Reason)
+	wasReadSlow := v.Now-began > policy.MaxPeerAge/2
+	if awaitsPoll && isRepeated && wasReadSlow && !policy.PeersPolledRecently(v) {
 		n.peers.PollAndWait(ctx)
 		v = n.buildPolicyView()
 		d = n.deps.Decide(v, rules)
