@@ -97,7 +97,9 @@ func (c *Client) awaitPauseApplied(ctx context.Context, before ops.State, paused
 	return c.pollDCSUntil(ctx, pausePollInterval, func(s ops.State) (bool, error) {
 		var missing []string
 		for _, m := range s.Members {
-			if known, _ := before.Member(m.Name); known.APIURL != "" && m.Pause != paused {
+			known, _ := before.Member(m.Name)
+			hasAgent := known.APIURL != "" || known.Pgregent != "" // An embedded node need not serve the REST API.
+			if hasAgent && m.Pause != paused {
 				missing = append(missing, m.Name)
 			}
 		}

@@ -425,6 +425,9 @@ func (n *Node) runCycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.requests.failRestartIfTimedOut(d, v.Preparation.Request == policy.RequestRestart && v.Preparation.Running())
 	n.overviewCache.expireEventCache()
 	n.store.Tracker.SaveInBackground(ctx)
+	if n.report.Load().Paused != n.config.Pause { // A client that has waited for the member key may read the status next.
+		n.report.update(func(r *api.Report) { r.Paused = n.config.Pause })
+	}
 	// A new promotion task waits for this cycle to end. Publishing would prolong the outage, so it is left to the next
 	// cycle.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
