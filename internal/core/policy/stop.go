@@ -1,5 +1,7 @@
 package policy
 
+import "slices"
+
 // decideShutdown decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL.
 // While the cluster is paused, it leaves PostgreSQL running and keeps the lease.
 func decideShutdown(v View, c Config) Decision {
@@ -45,18 +47,19 @@ func decideLeaderShutdown(v View, c Config) Decision {
 		d.PollPeers, d.Wake = true, LeaderlessCycleInterval
 		return d
 	}
-	best := bestCandidate(EvaluateCandidates(v, c))
-	if best.Eligible && !best.Connected && v.StoppingFor < targetConnectTimeout {
-		d.Detail, d.Wake = "shutting down; waiting for an eligible member to stream from this node", LeaderlessCycleInterval
+	all, target := EvaluateCandidates(v, c), ""
+	// A standby that streams may only have fallen behind in a burst of WAL. Without the DCS, it could not take over anyway.
+	mayCatchUp := slices.ContainsFunc(all, func(p Candidate) bool { return p.Eligible || p.Transient && p.Connected && !v.Store.Failed })
+	switch best := bestCandidate(all); {
+	case best.Eligible && best.Connected:
+		target, d.Detail = best.Name, "shutting down; switching over to "+best.Name
+	case mayCatchUp && v.StoppingFor < targetConnectTimeout:
+		d.Detail, d.PollPeers, d.Wake = "shutting down; waiting for a member to catch up with this node", true, LeaderlessCycleInterval
 		return d
-	}
-	target := ""
-	if best.Eligible && best.Connected {
-		target = best.Name
-	}
-	d.Detail = "shutting down; switching over to " + nameOrAnyMember(target)
-	if c.Dynamic.ManualFailover && target == "" {
+	case c.Dynamic.ManualFailover:
 		d.Detail = "shutting down; no member takes over, because failover is manual"
+	default:
+		d.Detail = "shutting down without a switchover candidate (" + describeRejections(all) + ")"
 	}
 	d.Actions = []Action{Demote{Target: target, Force: true}}
 	return d
