@@ -85,23 +85,19 @@ func signalFault(name, process string, signal syscall.Signal) fault {
 
 // rebootAndExpectHandover reboots a machine of a healthy cluster. A leader must hand over, and a standby must cause no failover.
 func rebootAndExpectHandover(c *cluster, m *machine, _ *rand.Rand) (heal func() error, err error) {
-	// A handover counts even if the leader has named no successor, as it does when no standby is eligible at that moment.
-	count := func() (handovers, failovers int) {
-		handovers = c.countInJournals("PostgreSQL and released the lease")
-		return handovers, c.countInJournals("over completed") - handovers
-	}
-	wantHandovers, earlierFailovers := count()
+	const switchover, failover = "switchover completed", "failover completed"
+	switchovers, failovers := c.countInJournals(switchover), c.countInJournals(failover)
 	if m == c.leader {
-		wantHandovers++
+		switchovers++
 	}
 	if err := m.shutDown("reboot"); err != nil {
 		return nil, err
 	}
 	return m.powerOn, retry(resumeTimeout, func() error {
-		switch handovers, failovers := count(); {
-		case failovers > earlierFailovers:
+		if c.countInJournals(failover) > failovers {
 			return errors.New("the reboot has caused a failover")
-		case handovers < wantHandovers:
+		}
+		if c.countInJournals(switchover) < switchovers {
 			return errors.New("the leader has not handed over")
 		}
 		return nil
