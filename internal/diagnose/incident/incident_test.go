@@ -38,6 +38,20 @@ func TestReportWithLogGap(t *testing.T) {
 		Until: at(150), Text: "the events of a from 2026-05-04 03:03:00 UTC to 2026-05-04 03:04:30 UTC are lost or corrupt, so this report may be incomplete"})
 }
 
+// The outage after a term that only a follower has noticed is dated from before that term. The report must not claim that its
+// member was the primary then.
+func TestTermKnownOnlyToFollower(t *testing.T) {
+	_, outages := incident.Reconstruct([]events.Event{
+		{At: at(10), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
+		{At: at(20), Since: at(20), Member: "a", Kind: events.StoppedWrites, Reason: "deadline", Epoch: 1},
+		{At: at(100), Member: "c", Kind: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
+		{At: at(109), Member: "c", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 3, Timeline: 3},
+	}, at(200))
+	require.Len(t, outages, 2)
+	require.Equal(t, at(20), outages[0].Began)
+	require.Equal(t, "not recorded; b had become the primary by 03:03:40", outages[0].Cause)
+}
+
 // If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
 func TestLossWithGap(t *testing.T) {
 	_, outages := incident.Reconstruct([]events.Event{

@@ -65,6 +65,9 @@ func (h *history) newOutage(last term, until time.Time) Outage {
 	} else {
 		o.Missing = []string{last.member}
 		o.Cause = fmt.Sprintf("not recorded; %s was last known to be the primary at %s", last.member, formatTimeOfDay(last.until))
+		if last.until.Before(last.from) { // Its end is only bounded by that of the previous term.
+			o.Cause = fmt.Sprintf("not recorded; %s had become the primary by %s", last.member, formatTimeOfDay(last.from))
+		}
 	}
 	o.Cause += h.describePausesAndDCSOutages(o.Began, until)
 	o.Decisions = h.decisionsAround(o.Began, until)

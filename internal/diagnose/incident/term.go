@@ -88,10 +88,10 @@ func (h *history) terms() (terms []term) {
 			limit = terms[i+1].from
 		}
 		if t.until = h.lastKnownWritable(*t, limit); t.until.IsZero() {
-			// Another member can notice a term when it is already over, so only the vacancy before it bounds its end.
+			// Another member can notice a term when it is already over, so only the previous term bounds its end.
 			t.until = t.from
 			if i > 0 {
-				t.until = h.lastKnownVacant(terms[i-1], *t)
+				t.until = terms[i-1].until
 			}
 		}
 	}
@@ -196,18 +196,6 @@ func (h *history) lastKnownWritable(t term, limit time.Time) (at time.Time) {
 		}
 	}
 	return later(at, versionSeen)
-}
-
-// lastKnownVacant returns the latest time at which last is known to have had no successor yet, or else the end of last.
-func (h *history) lastKnownVacant(last, next term) time.Time {
-	at := last.until
-	for e := range h.eventsSince(last.until, events.NoLeader) {
-		// A Patroni member leaves the epoch as it is, so that could also be the vacancy after its term.
-		if next.firstEpoch > last.lastEpoch && last.includes(e.Other, e.Epoch, 0) && e.At.Before(next.from) {
-			at = e.At
-		}
-	}
-	return at
 }
 
 // isLeaderlessAfter reports whether another member found the cluster without a leader after t, and none has followed t since.

@@ -104,7 +104,7 @@ func (w *World) CheckIncidentReports(change func([]incident.Leadership, []incide
 	}
 	for i, o := range all {
 		previous := leaders[i+len(leaders)-len(all)] // The newest leadership may have no outage after it.
-		w.writeHistory.checkOutage(o, !previous.PresumedEnd, w.now, errorf)
+		w.writeHistory.checkOutage(o, previous, w.now, errorf)
 	}
 	return wrong, len(all)
 }
@@ -212,14 +212,17 @@ func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found
 
 // intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
-func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage) (found *writableInterval) {
-	at, late := simTimeOf(o.Began), maxTimeToFirstWrite // It may have begun to write later than other members report.
+func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage, previous incident.Leadership) (found *writableInterval) {
+	at := simTimeOf(o.Began)
+	// It may have begun to write later than other members report. The outage after a term whose end is unknown is dated from
+	// before that term, which had begun when it was noticed.
+	beganBy := max(at+maxTimeToFirstWrite, simTimeOf(previous.From))
 	for i := range slices.Backward(p.intervals) {
 		s := &p.intervals[i]
 		if s == after || after != nil && s.from >= after.from {
 			continue
 		}
-		if s.n.name == o.From && s.from <= at+late && (s.until == 0 || s.until >= at-reportTolerance) &&
+		if s.n.name == o.From && s.from <= beganBy && (s.until == 0 || s.until >= at-reportTolerance) &&
 			(found == nil || s.until == 0 || found.from < s.until) {
 			return s
 		}
@@ -231,7 +234,7 @@ func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage
 }
 
 // checkOutage verifies the bounds and the details of a reported outage.
-func (p *writeHistory) checkOutage(o incident.Outage, stopWasObserved bool, now time.Duration, errorf func(string, ...any)) {
+func (p *writeHistory) checkOutage(o incident.Outage, previous incident.Leadership, now time.Duration, errorf func(string, ...any)) {
 	from, until := simTimeOf(o.Began), now
 	if !o.Ended.IsZero() {
 		until = simTimeOf(o.Ended)
@@ -239,15 +242,15 @@ func (p *writeHistory) checkOutage(o incident.Outage, stopWasObserved bool, now 
 	of := fmt.Sprintf("%s from %.3fs to %.3fs, %s to %s:", o.Kind, from.Seconds(), until.Seconds(), o.From, o.To)
 	p.checkBounds(o, from, until, of, errorf)
 	after := p.intervalAfter(o, until)
-	before := p.intervalBefore(after, o)
+	before := p.intervalBefore(after, o, previous)
 	// A server that has only just begun to accept writes is not the one whose end began an ongoing outage.
 	hasJustBegun := before != nil && before.from > from && withinTolerance(before.from, now)
 	if o.Ended.IsZero() && hasJustBegun {
-		before = p.intervalBefore(before, o)
+		before = p.intervalBefore(before, o, previous)
 	}
 	for o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
-		before = p.intervalBefore(after, o)
+		before = p.intervalBefore(after, o, previous)
 	}
 	if o.UnrecordedLeaders > 0 && before != nil && simTimeOf(o.Began) <= before.from {
 		return // the interval is among those reported as unknown
@@ -274,7 +277,7 @@ func (p *writeHistory) checkOutage(o incident.Outage, stopWasObserved bool, now 
 	handedOver := before.endedByHandover && before.until <= after.from
 	graceful := handedOver || before.lastWALTip != nil && before.endedCleanly
 	// An agent that is stalled during its handover does not release the lease, so a failover follows.
-	isFullyRecorded := stopWasObserved && o.Caveat == ""
+	isFullyRecorded := !previous.PresumedEnd && o.Caveat == ""
 	isRestart := o.Kind == incident.KindRestart || o.Kind == incident.KindFence
 	if o.Kind != incident.KindUnknown && isRestart != (before.n == after.n) ||
 		o.Kind == incident.KindSwitchover && !graceful ||
