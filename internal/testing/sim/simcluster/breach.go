@@ -37,7 +37,7 @@ func PermittedViolations() map[Breach][]string {
 		BreachRollback:        {"I5", "I22"},
 		BreachRunningRollback: {"I5", "I10", "I11", "I12"},
 		BreachLostState:       {"I1", "I3", "I5", "REPORT"},
-		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I12"},
+		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I6", "I12"},
 		BreachDCSEdit:         {"I12"},
 		BreachCopy:            {"I1", "I3", "I5", "I12", "I22"},
 		BreachPatroni:         {"I5", "I12", "G2", "REPORT"},
@@ -148,7 +148,8 @@ func (w *World) rowPermits(id string) bool {
 	case BreachLostState:
 		return id == "REPORT" || w.breach.wasDisconnected
 	case BreachDCSLoss:
-		// Writing a copy back can undo the change that made the cluster a standby cluster, which violates I12.
+		// Writing a copy back can undo the change that made the cluster a standby cluster, which violates I12. A restore
+		// between the leader's write of the sync key and its change of synchronous_standby_names violates I6.
 		return id == "I12" || !w.breach.isLossNoticed
 	case BreachPatroni:
 		return id != "G2" || w.defaultConfig().FailsafeMode && w.breach.isReplacementUnseen
