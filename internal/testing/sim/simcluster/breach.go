@@ -35,7 +35,7 @@ func PermittedViolations() map[Breach][]string {
 		BreachAllProcesses:    {"I1", "I2", "I3", "I5", "I13"},
 		BreachWipe:            {},
 		BreachRollback:        {"I5", "I22"},
-		BreachRunningRollback: {"I5", "I10", "I11", "I12"},
+		BreachRunningRollback: {"I5", "I10", "I11", "I12", "I22"},
 		BreachLostState:       {"I1", "I3", "I5", "REPORT"},
 		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I6", "I12"},
 		BreachDCSEdit:         {"I12"},
@@ -160,7 +160,8 @@ func (w *World) rowPermits(id string) bool {
 // recordIfPermitted reports whether the row permits v, and records v if so. Lost commits are judged by isCommitLossPermitted,
 // and a start on rolled-back data by isRewritePermitted.
 func (w *World) recordIfPermitted(v Violation) bool {
-	if isJudgedElsewhere := v.ID == "I5" || v.ID == "I22" && w.currentBreach() == BreachRollback; isJudgedElsewhere || !w.rowPermits(v.ID) {
+	isRollback := w.currentBreach() == BreachRollback || w.currentBreach() == BreachRunningRollback
+	if isJudgedElsewhere := v.ID == "I5" || v.ID == "I22" && isRollback; isJudgedElsewhere || !w.rowPermits(v.ID) {
 		return false
 	}
 	w.recordPermitted(v)
@@ -195,8 +196,14 @@ func (w *World) isCommitLossPermitted(n *Node, commit *walRecord) bool {
 // records that if so. The timeline then exists in two versions, so the row of a running primary applies from now on.
 func (w *World) isRewritePermitted(n *Node, ahead []*Node) bool {
 	responds := func(o *Node) bool { return w.canReach(n, o) && o.acceptsConnections() }
-	isUnaware := !n.canReachDCS() && !slices.ContainsFunc(ahead, responds)
-	if w.currentBreach() != BreachRollback || !w.rowPermits("I22") || !isUnaware {
+	isUnaware := false
+	switch w.currentBreach() {
+	case BreachRollback:
+		isUnaware = !n.canReachDCS()
+	case BreachRunningRollback: // Its shutdown has already written the second version, and gives no reason for a new timeline.
+		isUnaware = n.disk.cleanlyShutDown
+	}
+	if !isUnaware || slices.ContainsFunc(ahead, responds) || !w.rowPermits("I22") {
 		return false
 	}
 	w.recordPermitted(Violation{ID: "I22", At: w.now, What: n.host + " continues its timeline behind " + ahead[0].host})
