@@ -14,13 +14,6 @@ LDFLAGS := -s -w -X main.version=$(patsubst v%,%,$(VERSION))
 # Omitting gRPC's HTML trace pages lets the linker remove unused code, which makes the daemon a quarter smaller.
 GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAGS)'
 
-# full runs the documented number of seeds and takes hours; short is sized for CI.
-PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent/... ./internal/core/... ./internal/testing/sim/...
-# Tests on real servers, run after the simulation. "make test-all" includes their short form. The timeout applies to
-# each package; onewriter injects more than 1,200 faults, which take about 9 s each.
-PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 4h ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings ./test/e2e/operate
-
 # Extra arguments for the benchmarks, such as BENCH='-run switchover -n 20'. See docs/performance.md.
 BENCH ?=
 
@@ -39,7 +32,8 @@ test: ## install missing dependencies and run the most important tests, in minut
 	@.ci/deps test
 	@.ci/test quick
 
-# The parts that "make test-all" runs, such as PARTS='units ./test/e2e'. The default is all that ".ci/test parts" lists.
+# The parts that "make test-all" or "make prove" runs, such as PARTS='units ./test/e2e'; ".ci/test parts [prove]" lists them.
+# Without PARTS, an interrupted run continues with the part at which it stopped.
 PARTS ?=
 
 .PHONY: test-all
@@ -68,7 +62,7 @@ torture: ## as root, test the packaged product under faults, and write a report 
 build: ## bin/pgregent, bin/pgregent-guard and bin/pgregent-etcd
 	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./cmd/pgregent-etcd
 
-PROXY_PLATFORMS ?= linux-amd64 linux-arm64 darwin-amd64 darwin-arm64 windows-amd64
+PROXY_PLATFORMS ?= linux-amd64 linux-arm64 darwin-amd64 darwin-arm64 windows-amd64 windows-arm64
 
 .PHONY: proxy
 proxy: ## bin/proxy/OS-ARCH/pgregent-proxy, for applications on Linux, macOS and Windows
@@ -88,20 +82,20 @@ image: ## as root, build and check an OCI image in bin/image: make image VERSION
 	@.ci/deps image
 	@.ci/image '$(VERSION)'
 
+.PHONY: dist
+dist: ## as root, build all files of a release in bin/dist, for amd64 and arm64: make dist VERSION=v0.2.0
+	@.ci/deps dist
+	@.ci/dist '$(VERSION)'
+
 .PHONY: model
-model: ## check the models of the protocol exhaustively (PROVE=full or short)
+model: ## check the models of the protocol exhaustively
 	@.ci/deps model
-	PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1 .ci/gotest -parallel 2 -timeout 60m ./test/model
+	@.ci/test prove models
 
 .PHONY: prove
-prove: model ## check the models, run the simulation, then the single-writer, durability and settings tests on real servers (PROVE=full or short)
-	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
-ifeq ($(PROVE),full)
-	@$(MAKE) -s explore FOR=2h EXPLORE='-seeds 100000'
+prove: ## in two hours, run the models, the simulation, and the single-writer, durability and settings tests on real servers
 	@.ci/deps all
-	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL) && \
-		.ci/gotest -timeout 30m -run '^TestUpgrade$$' ./postgres/local
-endif
+	@.ci/test prove $(PARTS)
 
 ifneq ($(wildcard test/bench/*.go),)
 .PHONY: bench
