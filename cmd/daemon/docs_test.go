@@ -19,7 +19,7 @@ func TestCommandsInDocs(t *testing.T) {
 	more, err := filepath.Glob("../../docs/*/*.md")
 	require.NoError(t, err)
 	files = append(append(files, more...), "../../README.md")
-	block := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?pgregent (.+?)(?: +#.*)?$`)
+	block := regexp.MustCompile(`(?m)^ {4,}(?:\w*[$#] )?pgregent (.+?)(?: +#.*)?$`)
 	inline := regexp.MustCompile("`pgregent ([^`]+)`")
 	seen := 0
 	for _, file := range files {

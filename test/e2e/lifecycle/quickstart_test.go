@@ -28,18 +28,19 @@ func TestQuickStart(t *testing.T) {
 	ca, err := os.ReadFile(leader.PKIFile("ca.crt"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.crt"), ca, 0o600))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "proxy.token"), []byte(leader.Run("token", "create", "--proxy")), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "main.token"), []byte(leader.Run("token", "create", "--proxy")), 0o600))
 
 	readme, err := os.ReadFile("../../../README.md")
 	require.NoError(t, err)
-	var script string
+	port := postgrestest.FreePort(t)
+	// There is no systemd here, so the script starts the proxy as its unit does.
+	script := fmt.Sprintf("%s proxy --listen 127.0.0.1:%d --token-file - <main.token &\n", rig.ProgramPath("pgregent"), port)
+	script += "until pg_isready -qh 127.0.0.1; do sleep 0.1; done\n"
 	for _, m := range regexp.MustCompile(`(?m)^ {4}app\$ (.+)$`).FindAllStringSubmatch(string(readme), -1) {
 		script += m[1] + "\n"
 	}
-	port := postgrestest.FreePort(t)
 	script = strings.NewReplacer(
-		"pgregent proxy", fmt.Sprintf("%s proxy --listen 127.0.0.1:%d", rig.ProgramPath("pgregent"), port),
-		" proxy.token\n", " proxy.token &\nuntil pg_isready -qh 127.0.0.1; do sleep 0.1; done\n", // The README opens another terminal.
+		"/etc/ssl/pgregent-ca.crt", "ca.crt",
 		"inet_server_addr", "inet_server_port", // the members share an address
 	).Replace(script)
 
