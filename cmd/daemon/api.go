@@ -50,7 +50,8 @@ func serveAPI(c *config.Config, node *ha.Node, joins http.Handler, log *slog.Log
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
 	if err != nil {
-		return nil, fmt.Errorf("restapi.listen %q: %w; check that the port is free and that the address belongs to this machine",
+		return nil, fmt.Errorf("restapi.listen %q: %w; check that the port is free and that the address belongs to this machine; "+
+			"if the machine's address has changed, run `pgregent member set-address`",
 			r.Listen, err)
 	}
 	if r.CertFile != "" {

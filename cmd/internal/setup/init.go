@@ -62,9 +62,16 @@ func Init(ctx context.Context, env Env, o InitOptions) error {
 	if err != nil {
 		return err
 	}
-	c, err := m.ensureConfigured(func() error { return m.configureFirstMember(ctx, o) })
+	isRepeated := true
+	c, err := m.ensureConfigured(func() error {
+		isRepeated = false
+		return m.configureFirstMember(ctx, o)
+	})
 	if err != nil {
 		return err
+	}
+	if isRepeated && o.Restore != nil {
+		m.printf("Nothing is restored again. To start over, stop the member, and remove that file and %s.", m.dir)
 	}
 	if !c.HasBootstrap {
 		return fmt.Errorf("%s belongs to a member that joined cluster %s; for a new cluster, choose another --name",

@@ -130,7 +130,7 @@ func whyPromotionLosesWAL(v View, c Config, p Peer) (why Cause, transient bool) 
 	operatorKnowsRisk := isFailover && (planned || failoverOverridesChecks(v, c))
 	acceptsLoss := isRequested && operatorKnowsRisk
 	if p.RolledBack && !acceptsLoss {
-		return "it has lost WAL that it had flushed and has not caught up yet", true
+		return "it has not yet recovered all of the WAL that it had flushed", true
 	}
 	if why := whyMayLackCommits(v, c, p.Name, p.End.LSN); why.Applies() && !acceptsLoss {
 		return why, false

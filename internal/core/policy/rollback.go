@@ -92,6 +92,8 @@ func whyRolledBack(v View) Cause {
 			"and this member may lack acknowledged commits", cmp.Or(end.Timeline, v.Server.Branch.History.Tip))
 	case lostWALBytes(v) > 0 && isOnSameID && !ancestry.HasPromotion(v.Server.Branch.Promotions, promotion.ID):
 		return causef("the data now comes from another promotion to timeline %d, and lacks WAL that this member had flushed", end.Timeline)
+	case lostWALBytes(v) > 0 && v.Server.ReplayingLocalWAL: // Every standby starts at its last restartpoint.
+		return causef("PostgreSQL is still replaying its local WAL, and has not reached the position that this member had flushed")
 	case lostWALBytes(v) > 0:
 		return causef("the data directory was rolled back: its WAL ends at %v, at least %d bytes before the "+
 			"position that this member had flushed", end, lostWALBytes(v))

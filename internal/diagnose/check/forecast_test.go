@@ -1,6 +1,7 @@
 package check
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 func TestForecastWithBrokenLink(t *testing.T) {
@@ -156,4 +158,23 @@ func TestForecastWhileLeaderIsStopping(t *testing.T) {
 	predicted := predict("") // Its request to the DCS has not timed out yet.
 	require.True(t, predicted.Interrupted, predicted.Why)
 	require.Contains(t, predicted.Why, "another member has taken over")
+}
+
+// A restarted standby replays from its last restartpoint, so it is behind its recorded position for a while.
+func TestForecastDoesNotTakeReplayForRollback(t *testing.T) {
+	for _, isReplaying := range []bool{false, true} {
+		f := healthy()
+		f.synchronous("")
+		flushed, err := json.Marshal(cluster.FlushedWAL{Primary: "pg1", Members: map[string]wal.Position{"pg2": {Timeline: 1, LSN: 4800}}})
+		require.NoError(t, err)
+		f.keys["lease"] = strings.Replace(f.keys["lease"], "{", `{"metadata":{"flushed":`+string(flushed)+`},`, 1)
+		f.pg2.Status.Pgregent.End = wal.Position{Timeline: 1, LSN: 4000}
+		f.pg2.Status.Pgregent.RolledBack = true
+		f.pg2.Status.Pgregent.ReplayingLocalWAL = isReplaying
+
+		failover := f.evaluate().Failover
+		require.False(t, failover.Possible)
+		require.Equal(t, !isReplaying, strings.Contains(failover.Obstacle, "rolled back"), failover.Obstacle)
+		require.Equal(t, !isReplaying, strings.Contains(failover.Obstacle, "--force"), failover.Obstacle)
+	}
 }

@@ -272,6 +272,7 @@ func (s *simMember) serverView(leader string) policy.Server {
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: ancestry.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
 	v.Replayed, v.ReadySlots = p.Replayed, p.ReadySlots
+	v.ReplayingLocalWAL = p.ReplayingLocalWAL
 	// Use the member's own check for lost WAL. Repeating it here could fail wrongly, because p.End may be older than
 	// the positions in the DCS snapshot.
 	v.Rollback.Verified = !p.RolledBack

@@ -18,8 +18,8 @@ type Leadership struct {
 	// ApproximateStart reports that the start was not observed. From is then when the member was first known to be the
 	// primary.
 	ApproximateStart bool `json:"approximate_start,omitempty"`
-	// PresumedEnd reports that the end was not observed. Until is then when the member was last known to be the
-	// primary; it may have accepted writes longer.
+	// PresumedEnd reports that the end was not observed. Until is then a lower bound: when the member was last known to be
+	// the primary, or, if only its promotion was noticed, when its predecessor was.
 	PresumedEnd bool `json:"presumed_end,omitempty"`
 }
 
@@ -38,8 +38,9 @@ const (
 // for longer, while a primary has no synchronous standby.
 type Outage struct {
 	Kind string `json:"kind"`
-	// Began is when From was last known to be the primary, and Ended is when To was first known to be. The outage lies between
-	// these times, so their difference is an upper bound. Ended is zero if no later primary is recorded.
+	// Began is the Until of From's term, and Ended is when To was first known to be the primary. The outage lies between
+	// these times, so their difference is an upper bound. The outages before and after a term of which only the promotion was
+	// noticed therefore overlap. Ended is zero if no later primary is recorded.
 	Began time.Time `json:"began"`
 	Ended time.Time `json:"ended,omitzero"`
 	// StandbyWait is how long after Ended the commits of To waited for a synchronous standby at most. It is 0 if no end of such

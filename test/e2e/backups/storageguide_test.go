@@ -123,7 +123,7 @@ func TestOffSiteCopyAndStaging(t *testing.T) {
 
 	setDirectoryModes(t, offSite, 0o500)
 	defer setDirectoryModes(t, offSite, 0o700)
-	commands := guideCommands(t, "Create a staging cluster", "/srv/copies/shop", offSite, "key.txt", keyFile)
+	commands := guideCommands(t, "Create a staging cluster", "--advertise 10.0.2.1", "", "/srv/copies/shop", offSite, "key.txt", keyFile)
 	require.Equal(t, []string{"pgregent", "init"}, commands[0][:2])
 	staging := c.NewMember("staging1")
 	staging.Init(commands[0][2:]...)

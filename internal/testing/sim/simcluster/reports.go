@@ -214,8 +214,8 @@ func (p *writeHistory) intervalAfter(o incident.Outage, at time.Duration) (found
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
 func (p *writeHistory) intervalBefore(after *writableInterval, o incident.Outage, previous incident.Leadership) (found *writableInterval) {
 	at := simTimeOf(o.Began)
-	// It may have begun to write later than other members report. The outage after a term whose end is unknown is dated from
-	// before that term, which had begun when it was noticed.
+	// The reported primary must have begun to write before the outage, give or take the time to its first write. If only its
+	// promotion was noticed, o.Began precedes its whole term, so the time at which it was noticed is the limit instead.
 	beganBy := max(at+maxTimeToFirstWrite, simTimeOf(previous.From))
 	for i := range slices.Backward(p.intervals) {
 		s := &p.intervals[i]
