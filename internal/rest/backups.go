@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Backups is the service that manages the cluster's backups. Package backups implements and documents it.
@@ -25,7 +26,7 @@ type Backups interface {
 	RunRestoreTest(ctx context.Context, q api.RestoreTestRequest) (api.RestoreTestResult, error)
 	ServeBackup(ctx context.Context) (api.BackupSource, error)
 	DescribeTool(ctx context.Context) (api.BackupTool, error)
-	Flush(ctx context.Context) error
+	Flush(ctx context.Context) (wal.LSN, error)
 }
 
 const (
@@ -108,7 +109,7 @@ func backupEndpoints() []Endpoint {
 		Method: "POST", Path: api.FlushWALPath, ID: "flushWAL", Role: RoleAdmin, Extension: true, MemberToMember: true,
 		serve:       withBackups(flushWAL),
 		Description: "Used by a standby to have the leader archive its latest WAL before a restore.",
-		Result:      struct{}{},
+		Result:      api.FlushWALResult{},
 		Codes: StatusCodeDescriptions{200: "The WAL is archived.", 409: notPrimary, 412: "The cluster does not archive.",
 			503: "The WAL was not archived in time."},
 	}}
@@ -239,5 +240,6 @@ func serveBackup(ctx context.Context, m Backups, _ *exchange) (any, error) {
 }
 
 func flushWAL(ctx context.Context, m Backups, _ *exchange) (any, error) {
-	return struct{}{}, m.Flush(ctx)
+	lsn, err := m.Flush(ctx)
+	return api.FlushWALResult{LSN: lsn}, err
 }

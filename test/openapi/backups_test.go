@@ -108,7 +108,7 @@ func (fakeBackups) Refresh(context.Context)                          {}
 func (fakeBackups) Disable(context.Context, string) error            { return nil }
 func (fakeBackups) Key() (string, error)                             { return "secret", nil }
 func (fakeBackups) Probe(context.Context, api.RepositoryProbe) error { return nil }
-func (fakeBackups) Flush(context.Context) error                      { return nil }
+func (fakeBackups) Flush(context.Context) (wal.LSN, error)           { return 1, nil }
 
 func (fakeBackups) Status() backup.Status {
 	return backup.Status{Repository: "/backups", Policy: backup.Policy{}.WithDefaults(), LastTest: &sampleTest,

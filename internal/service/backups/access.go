@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // access holds the steps that a Manager and its scheduler share.
@@ -56,38 +57,40 @@ func (a access) call(ctx context.Context, to cluster.Member, path string, reques
 }
 
 // Flush makes every time up to now restorable: it commits a transaction, and waits for at most two minutes until that is
-// archived. The member must be the primary.
-func (a access) Flush(ctx context.Context) error {
+// archived. It returns the position of that commit. The member must be the primary.
+//
+// Only archive_command says that the commit is archived, so a caller that depends on it must also find it in the repository.
+func (a access) Flush(ctx context.Context) (wal.LSN, error) {
 	s, _ := a.Settings.Current()
 	switch r := a.Member.Report(); {
 	case s.Backups == nil:
-		return ErrNotEnabled
+		return 0, ErrNotEnabled
 	case s.Backups.ReadOnly:
-		return whyReadOnly(*s.Backups)
+		return 0, whyReadOnly(*s.Backups)
 	case !isPrimary(r):
-		return errNotPrimary
+		return 0, errNotPrimary
 	case a.Copier == nil:
-		return errors.New("this member cannot restore backups; " + feature.Remedy("restore"))
+		return 0, errors.New("this member cannot restore backups; " + feature.Remedy("restore"))
 	case r.Server.Archived == 0:
-		return errNoArchiver
+		return 0, errNoArchiver
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	mark, _, err := a.Copier.MarkWAL(ctx)
 	if err != nil {
-		return fmt.Errorf("switch to a new WAL segment: %w", err)
+		return 0, fmt.Errorf("switch to a new WAL segment: %w", err)
 	}
 	tick := time.Tick(reportInterval)
 	for {
 		switch r := a.Member.Report(); {
 		case r.Server.Timeline == mark.Timeline && r.Server.Archived >= mark.LSN:
-			return nil
+			return mark.LSN, nil
 		case !holdsLease(r):
-			return errNotPrimary
+			return 0, errNotPrimary
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait until the WAL up to %v is archived: %w; `pgregent check` shows the cause", mark.LSN, ctx.Err())
+			return 0, fmt.Errorf("wait until the WAL up to %v is archived: %w; `pgregent check` shows the cause", mark.LSN, ctx.Err())
 		case <-tick:
 		}
 	}

@@ -223,11 +223,12 @@ func (p *InPlace) Join(ctx context.Context, id string) error {
 // Flush implements restore.Restorer. It fails unless the restore could be undone.
 func (p *InPlace) Flush(ctx context.Context) error {
 	m := p.Manager
-	if err := m.Flush(ctx); err != nil {
+	flushed, err := m.Flush(ctx)
+	if err != nil {
 		return err
 	}
 	return p.withRepository(ctx, p.Request().ID, func(repo backup.Repository, s protected.Settings) error {
-		inv, err := m.readInventory(ctx, &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}, *s.Backups)
+		inv, err := m.readInventory(ctx, &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}, *s.Backups, flushed)
 		if err != nil {
 			return err
 		}

@@ -66,7 +66,7 @@ func (p *InPlace) addConnString(ctx context.Context, plan *operation.RestorePlan
 
 func (p *InPlace) countDiscarded(ctx context.Context, plan *operation.RestorePlan) error {
 	m, r := p.Manager, plan.Recovery
-	if err := m.Flush(ctx); err != nil {
+	if _, err := m.Flush(ctx); err != nil {
 		return err
 	}
 	current, err := m.Copier.CurrentBranch(ctx)

@@ -63,7 +63,7 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 	case <-time.After(min(time.Until(b.StoppedAt), 2*time.Second) + time.Millisecond):
 	case <-ctx.Done():
 	}
-	if err := j.Flush(ctx); err != nil && ctx.Err() == nil {
+	if _, err := j.Flush(ctx); err != nil && ctx.Err() == nil {
 		j.Log.Warn("failed to archive the latest WAL", "error", err)
 	}
 	return &b, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 const (
@@ -209,9 +210,9 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress fu
 	defer func() { _ = repo.Close() }()
 	s := &surveyor{repo: repo, scanner: m.Copier, tempDir: m.TempDir}
 	var latest backup.Backup // No WAL before its end is still to be archived.
-	plan := func() (backup.Recovery, error) {
+	plan := func(flushed wal.LSN) (backup.Recovery, error) {
 		progress("choosing a backup")
-		inv, err := m.readInventory(ctx, s, *settings.Backups)
+		inv, err := m.readInventory(ctx, s, *settings.Backups, flushed)
 		if err != nil {
 			return backup.Recovery{}, err
 		}
@@ -220,11 +221,11 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress fu
 	}
 
 	if t.Timeline != 0 || settings.Backups.ReadOnly {
-		return plan()
+		return plan(0)
 	}
 	// The other targets depend on how far the archive goes, even if they can be reached.
 	if isFixed := !t.Time.IsZero() || t.LSN != 0; isFixed {
-		r, err := plan()
+		r, err := plan(0)
 		precedesLatest := t.LSN < latest.Stop.LSN && t.Time.Before(latest.StoppedAt)
 		if !errors.Is(err, api.ErrRejected) || precedesLatest || t.Time.After(time.Now()) {
 			return r, err
@@ -238,11 +239,11 @@ func (m *Manager) PlanRecovery(ctx context.Context, t backup.Target, progress fu
 	}
 	// Without a primary, the archive is all that there is to restore.
 	progress(flushStep + "; if that is slow, `pgregent check` shows the cause")
-	flushErr := m.flushOnLeader(ctx)
+	flushed, flushErr := m.flushOnLeader(ctx)
 	if flushErr != nil {
 		m.Log.Warn("failed to archive the latest WAL", "error", flushErr)
 	}
-	r, err := plan()
+	r, err := plan(flushed)
 	switch isExact := !t.Time.IsZero() || t.LSN != 0 || t.XID != 0; {
 	case flushErr == nil:
 	case err != nil:
@@ -264,8 +265,9 @@ func readManifestForRestore(ctx context.Context, repo backup.Repository, setting
 	return manifest, err
 }
 
-// readInventory reads the repository without changing it.
-func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings protected.Backups) (*inventory, error) {
+// readInventory reads the repository without changing it. flushed is the result of a preceding Flush, or 0. If the repository
+// ends before it, the end of the archive cannot be restored.
+func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings protected.Backups, flushed wal.LSN) (*inventory, error) {
 	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
 	manifest, err := readManifestForRestore(ctx, s.repo, settings)
@@ -278,21 +280,23 @@ func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings prote
 			return nil, err
 		}
 	}
-	return s.readInventory(ctx, manifest, 0)
+	return s.readInventory(ctx, manifest, flushed)
 }
 
-func (m *Manager) flushOnLeader(ctx context.Context) error {
+func (m *Manager) flushOnLeader(ctx context.Context) (wal.LSN, error) {
 	r := m.Member.Report()
 	if holdsLease(r) {
 		return m.Flush(ctx)
 	}
 	leader, ok := r.Cluster.Member(r.Cluster.Leader.Name)
 	if !ok {
-		return errors.New("the cluster has no leader")
+		return 0, errors.New("the cluster has no leader")
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout+ops.DCSTimeout)
 	defer cancel()
-	return m.call(ctx, leader, api.FlushWALPath, struct{}{}, &struct{}{})
+	var flushed api.FlushWALResult
+	err := m.call(ctx, leader, api.FlushWALPath, struct{}{}, &flushed)
+	return flushed.LSN, err
 }
 
 // KeepBranch records a branch that a restore in place abandons, so that it stays restorable for the retention period. It

@@ -29,7 +29,7 @@ type testFunc func(ctx context.Context, q api.RestoreTestRequest, progress func(
 func (j job) test(ctx context.Context) (*backup.Test, error) {
 	j.surveyor.forgetHistoryFiles()
 	j.progress(flushStep)
-	if err := j.Flush(ctx); err != nil {
+	if _, err := j.Flush(ctx); err != nil {
 		return nil, err
 	}
 	recovery, err := j.planTest(ctx)

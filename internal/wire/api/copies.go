@@ -130,3 +130,8 @@ type DumpRequest struct {
 
 // DumpEnd is how a complete dump ends.
 const DumpEnd = "\n-- End of the dump by pgregent.\n"
+
+// FlushWALResult is the response to FlushWALPath.
+type FlushWALResult struct {
+	LSN wal.LSN `json:"lsn"` // the position of a commit that PostgreSQL now counts as archived
+}

@@ -284,3 +284,18 @@ func TestDefectsAreReported(t *testing.T) {
 	})
 	t.Log(c.run("backup", "list"))
 }
+
+// PostgreSQL takes the word of archive_command that a segment is archived. A restore must not.
+func TestRestoreToLatestNeedsTheLatestWAL(t *testing.T) {
+	c := newClusterWithBackups(t, 2)
+	leader := c.AwaitHealthy()
+	c.Exec("ALTER SYSTEM SET archive_command = '/bin/true'")
+	c.Exec("SELECT pg_reload_conf()")
+	leader.AwaitValue("SHOW archive_command", "/bin/true")
+	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
+
+	for _, m := range c.Members {
+		_, err := m.Command("restore", "--to", "latest")
+		require.ErrorContains(t, err, "no usable backup reaches the end of the archive; restorable: ", m.Name)
+	}
+}
