@@ -40,6 +40,7 @@ contents:
 - {src: docs/systemd/pgregent-proxy@.service, dst: /usr/lib/systemd/system/pgregent-proxy@.service, file_info: {mode: 0644}}
 # Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
+- {dst: /etc/pgregent-proxy, type: dir, file_info: {mode: 0750}} # postinst sets its group.
 - {src: docs/systemd/example.yml, dst: /etc/pgregent/example.yml, type: config, file_info: {mode: 0644}}
 - {src: bin/package/man/*.gz, dst: /usr/share/man/man1/, file_info: {mode: 0644}}
 - {src: bin/package/bash, dst: /usr/share/bash-completion/completions/pgregent, file_info: {mode: 0644}}

@@ -102,8 +102,8 @@ func (c *cluster) startProxy(m *machine) error {
 	if err != nil {
 		return err
 	}
-	return m.run("sh", "-ec", `umask 077; echo "$0" >/etc/pgregent/main.token
-		echo "OPTIONS=--listen $1:5432" >/etc/pgregent/main.env; systemctl enable --now pgregent-proxy@main`, token, m.address())
+	return m.run("sh", "-ec", `umask 077; echo "$0" >/etc/pgregent-proxy/main.token
+		echo "OPTIONS=--listen $1:5432" >/etc/pgregent-proxy/main.env; systemctl enable --now pgregent-proxy@main`, token, m.address())
 }
 
 // trustCAsOf gives the clients the CA certificates of a member.

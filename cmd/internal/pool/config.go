@@ -77,7 +77,8 @@ func (c Config) logins() (map[string]string, error) {
 	if c.UsersFile != "" {
 		file, err := os.ReadFile(c.UsersFile)
 		if err != nil {
-			return nil, fmt.Errorf("--pool-users: %w", err)
+			return nil, fmt.Errorf("--pool-users: %w; the proxy's user must be able to read the file "+
+				"(with systemd, put it into /etc/pgregent-proxy and give it the group pgregent-proxy)", err)
 		}
 		for i, line := range strings.Split(string(file), "\n") {
 			fields := authFileLinePattern.FindStringSubmatch(line)
