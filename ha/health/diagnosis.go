@@ -45,8 +45,10 @@ func Diagnose(findings []Finding) (all []Diagnosis) {
 func (d Diagnosis) Title() string {
 	var members []string
 	for _, f := range d.Causes {
-		if f.Member != "" && !slices.Contains(members, f.Member) {
-			members = append(members, f.Member)
+		for name := range strings.SplitSeq(f.Member, ", ") { // mergeMembers may have joined several.
+			if name != "" && !slices.Contains(members, name) {
+				members = append(members, name)
+			}
 		}
 	}
 	return findingTitle(Finding{Code: d.Code, Member: strings.Join(members, ", ")})

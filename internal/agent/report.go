@@ -289,7 +289,7 @@ func (r *report) reportWaitingForDCS(err error) {
 	problems := []problem.Problem{{
 		Code:   problemcode.DCSUnreachable,
 		Cause:  "PostgreSQL is not started until the DCS responds: " + cause,
-		Remedy: "check the DCS servers and the network, or correct the DCS settings and restart the agent",
+		Remedy: "check the DCS servers, the network and this member's permissions, or correct the DCS settings and restart the agent",
 	}}
 	r.update(func(report *api.Report) {
 		report.Detail = "waiting for the DCS"

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -67,6 +68,34 @@ func TestEnvironmentalStartFailure(t *testing.T) {
 	r.refused(r.configure(s))
 	if got := r.sql("SHOW max_connections"); got != "77" {
 		t.Errorf("max_connections is %s", got)
+	}
+}
+
+// TestStartFailureWithUnknownCause checks that new settings are not blamed for a failure that also occurs without them, however
+// many starts fail before its cause is removed.
+func TestStartFailureWithUnknownCause(t *testing.T) {
+	for _, failures := range []int{2, 3, 4} {
+		t.Run(strconv.Itoa(failures), func(t *testing.T) {
+			r := newRig(t, postgrestest.NewestVersion(), nil).primary()
+			s := with(r.settings(), "max_connections", "77")
+			r.refused(r.configure(s))
+			r.proc.Stop(syscall.SIGINT)
+			twoPhase := filepath.Join(r.cfg.DataDir, "pg_twophase")
+			r.must(os.Rename(twoPhase, twoPhase+".moved"))
+			for range failures {
+				_, err := r.Configure(t.Context(), s, postgres.RolePrimary, postgres.Upstream{})
+				r.must(err)
+				command, err := r.Command(t.Context(), postgres.RolePrimary)
+				r.must(err)
+				r.proc = pgtest.Start(t, command)
+				if err := r.WaitAccepting(t.Context()); err == nil {
+					t.Fatal("the server started without pg_twophase")
+				}
+			}
+			r.must(os.Rename(twoPhase+".moved", twoPhase))
+			r.start(postgres.RolePrimary, s, postgres.Upstream{})
+			r.refused(r.configure(s))
+		})
 	}
 }
 

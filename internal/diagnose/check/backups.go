@@ -248,7 +248,8 @@ func (e *evaluation) checkDefects(s backup.Status) {
 		}
 		current = append(current, d.Detail)
 		if d.Kind == backup.DefectStrayTimeline {
-			remedy = "stop the other server that archives to this repository, then run `pgregent backup run --full`"
+			remedy = "unless a standby was promoted by hand, find and stop the other server that archives to this repository; " +
+				"then move to a later timeline with `pgregent switchover`, and run `pgregent backup run --full`"
 		}
 	}
 	if len(current) > 0 {

@@ -23,7 +23,8 @@ func (e *evaluation) dcsRemedy() string {
 	case e.Copy == nil && e.EmbeddedDCS:
 		return EmbeddedDCSRemedy + "; if most of them are lost for good, see /usr/share/doc/pgregent/docs/tasks/embedded-dcs.md"
 	case !isOutage || !voters.Embedded():
-		return "start the DCS servers or restore their quorum; check the network and the DCS section of the configuration"
+		return "if the DCS refuses access, restore the credentials or the permission that the cause names; otherwise start the DCS " +
+			"servers or restore their quorum, and check the network and the DCS section of the configuration"
 	}
 	others := slices.DeleteFunc(e.machines(), func(name string) bool { return name == e.Copy.By })
 	switch {

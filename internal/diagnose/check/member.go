@@ -108,7 +108,7 @@ func (e *evaluation) checkAgent(m Member) {
 	case agent.DCSReadError != "":
 		e.addFinding(problemcode.DCSReadFailed, m.Name,
 			"the member cannot read the DCS, so it can neither renew nor acquire the lease: "+agent.DCSReadError,
-			"check the network between the member and the DCS, and the DCS section of its configuration")
+			"check the network between the member and the DCS, its permissions there, and the DCS section of its configuration")
 	case !registered && len(e.Snapshot.Items) > 0:
 		e.addFinding(problemcode.MemberMissing, m.Name, "the agent is running but has no key in the DCS: "+m.describeState(),
 			"read its log, and check that it uses the same DCS, namespace and scope as the other members")

@@ -72,6 +72,7 @@ func (inv *inventory) relevantTimelines() []wal.Timeline {
 // restores with the history files of the manifest, but other tools follow the archive.
 func (inv *inventory) strayTimelines() (found []backup.Defect) {
 	tip := inv.current.history.Tip
+	latest, _ := inv.latest(inv.current)
 	for _, tl := range inv.relevantTimelines() {
 		content, isArchived := inv.historyFiles[tl]
 		archived, _ := wal.ParseHistory(tl, []byte(content))
@@ -80,6 +81,7 @@ func (inv *inventory) strayTimelines() (found []backup.Defect) {
 		switch {
 		case isOwn && isArchived && !sameSwitches(own, archived):
 			stray.Detail = fmt.Sprintf("the history file of timeline %d in the archive differs from the cluster's", tl)
+			stray.Superseded = tl < latest.Start.Timeline
 		case isOwn:
 			continue
 		case content == wal.SkippedTimelineHistory:

@@ -111,6 +111,17 @@ func TestVerdicts(t *testing.T) {
 			},
 			usable: []string{"b1"}, defects: []defect{{stray, false}},
 		},
+		"a backup on a later timeline follows the replaced history file": {
+			events: func(w *world, _ backup.Backup) {
+				w.failOver(w.lsn)
+				w.historyFiles[w.id()] = "1\t0/300000\tbefore 2026\n"
+				w.flush()
+				w.failOver(w.lsn)
+				w.backUp(true)
+				w.flush()
+			},
+			usable: []string{"b1", "b2"}, defects: []defect{{stray, true}},
+		},
 		"a timeline was skipped": {
 			events: func(w *world, _ backup.Backup) {
 				w.historyFiles[branchID{w.branch.SystemID, 2}] = wal.SkippedTimelineHistory

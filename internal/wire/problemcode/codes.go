@@ -806,7 +806,7 @@ var (
 
 	// A backup is damaged, the archive has a gap, or another server has archived a timeline there. NOTE if the latest
 	// backup does not depend on it.
-	// Remedy: Remove the cause, and take a full backup.
+	// Remedy: Remove the cause, and take a full backup. For a timeline, run a switchover first.
 	RepositoryDefect = define("repository_defect", warning)
 
 	// The cluster is older than the retention, but cannot be restored that far back.

@@ -5,13 +5,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/problem"
 	"github.com/pgregent/pgregent/test/internal/initrig"
@@ -148,4 +151,25 @@ func TestPrivilegedFullRepository(t *testing.T) {
 	switchAndAwaitArchive(t, pg1)
 	c.awaitFault("")
 	c.run("backup", "test")
+}
+
+// A standby that is promoted by hand archives the history file of its timeline before it is fenced.
+func TestRemedyOfStrayTimeline(t *testing.T) {
+	c := newClusterWithBackups(t, 3)
+	leader := c.AwaitHealthy()
+	standby := c.Members[(slices.Index(c.Members, leader)+1)%len(c.Members)]
+	_, _ = queryColumn[bool](t, standby, "SELECT pg_promote()") // The fence may end the session.
+	result := c.awaitFinding(problemcode.RepositoryDefect, health.SeverityWarning)
+	isDefect := func(f health.Finding) bool { return f.Code == problemcode.RepositoryDefect }
+	remedy := result.Findings[slices.IndexFunc(result.Findings, isDefect)].Remedy
+
+	c.AwaitHealthy()
+	for _, match := range regexp.MustCompile("`pgregent (.+?)`").FindAllStringSubmatch(remedy, -1) {
+		command := strings.Fields(match[1])
+		if command[0] == "switchover" {
+			command = append(command, "--force") // There is no terminal to confirm it.
+		}
+		c.run(command...)
+	}
+	c.awaitFinding(problemcode.RepositoryDefect, health.SeverityOK)
 }

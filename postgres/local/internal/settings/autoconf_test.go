@@ -55,7 +55,8 @@ func TestSuspectsAreNamed(t *testing.T) {
 	m.loadSettingsHistory().LastWorking = configItems{"work_mem": "4MB"}
 	m.lastApplied = &AppliedConfig{change: &configureCall{}, items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
 	m.RecordStartFailure("FATAL: no")
-	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no; the next restart tries again"
+	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no; " +
+		"if the cause lay elsewhere, `pgregent restart` tries again"
 	require.Equal(t, map[string]itemFailure{
 		itemAlterSystem + "jit": {Value: "off", Reason: want}, itemHBA: {Value: "x", Reason: want},
 	}, m.history.Failures)

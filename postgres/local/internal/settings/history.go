@@ -41,6 +41,8 @@ type settingsHistory struct {
 	Unproven bool `json:"unproven,omitempty"`
 	// StartFailed reports whether the last start failed. All settings are then tested before the next one.
 	StartFailed bool `json:"start_failed,omitempty"`
+	// UnrelatedFailure is the logged reason of a start that failed without any changed item, since the server last ran.
+	UnrelatedFailure string `json:"unrelated_failure,omitempty"`
 }
 
 // itemFailure describes an item that failed on the real server.

@@ -32,6 +32,7 @@ func (m *Manager) recordWorkingConfig(ctx context.Context, p configItems, starte
 // RecordStartSuccess records that the server started with the current configuration.
 func (m *Manager) RecordStartSuccess(ctx context.Context) {
 	m.loadSettingsHistory().clearFailures(func(d itemFailure) bool { return d.Transient })
+	m.history.UnrelatedFailure = ""
 	if m.lastApplied != nil && (m.history.Unproven || m.history.StartFailed || m.history.LastWorking == nil) {
 		m.recordWorkingConfig(ctx, m.lastApplied.items, true)
 	} else if m.lastApplied != nil {
@@ -44,14 +45,16 @@ func (m *Manager) RecordStartSuccess(ctx context.Context) {
 // not the cause. They are all tested again anyway, because a library or certificate may have disappeared.
 //
 // If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
-// fails too, the changed items are excluded only until the server runs.
+// fails too, the changed items are excluded only until the server runs. No list of such causes is complete, so a failure that has
+// also occurred without any changed item counts as one.
 func (m *Manager) RecordStartFailure(why string) {
 	if m.lastApplied == nil {
 		return
 	}
 	l := m.loadSettingsHistory()
 	defer m.saveSettingsHistory()
-	hasOtherCause := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why)
+	isKnownUnrelated := why != "" && why == l.UnrelatedFailure
+	hasOtherCause := serverlog.IsDataDamage(why) || serverlog.IsEnvironmentError(why) || isKnownUnrelated
 	isFirstFailure := !l.StartFailed
 	l.StartFailed = true
 	if hasOtherCause && isFirstFailure {
@@ -60,6 +63,9 @@ func (m *Manager) RecordStartFailure(why string) {
 	l.Passed, l.Tried = nil, ""
 
 	untrusted, trusted := m.startFailureSuspects(why)
+	if len(untrusted) == 0 && len(trusted) == 0 {
+		l.UnrelatedFailure = why
+	}
 	failure := itemFailure{Transient: hasOtherCause}
 	if len(untrusted) > 0 {
 		m.excludeSuspects(untrusted, why, failure)
@@ -99,7 +105,7 @@ func (m *Manager) excludeSuspects(suspects []string, why string, failure itemFai
 	if why != "" {
 		failure.Reason += ": " + why
 	}
-	failure.Reason += "; the next restart tries again"
+	failure.Reason += "; if the cause lay elsewhere, `pgregent restart` tries again"
 	for _, name := range suspects {
 		failure.Value = m.lastApplied.items[name]
 		m.history.recordFailure(name, failure)
