@@ -161,7 +161,8 @@ func (cl *Client) PasswordProblems() []problem.Problem {
 			p.Remedy = remedy
 		}
 		if cl.cfg.ManageAccounts && Account(w) != Superuser { // The primary would undo an ALTER ROLE.
-			p.Remedy = "the leader repairs the role within loop_wait; if this persists, copy its password file to this member and reload"
+			p.Remedy = "the leader repairs the role within loop_wait; if this persists, give all members the same password files, and then " +
+				"run `pgregent reload --force`, because each agent reads them only when it starts or reloads"
 		}
 		out = append(out, p)
 	}
