@@ -28,6 +28,7 @@ import (
 type fixture struct {
 	Facts
 	keys          map[string]string
+	leaderSession string // of the leader key, if it is not that of the other keys
 	options       Options
 	pg1, pg2, pg3 *Member
 }
@@ -123,7 +124,11 @@ func (f *fixture) shrink(n int) {
 
 func (f *fixture) evaluate() Result {
 	for _, key := range slices.Sorted(maps.Keys(f.keys)) {
-		f.Snapshot.Items = append(f.Snapshot.Items, dcs.Item{Key: key, Value: []byte(f.keys[key]), Version: 1, Session: "s"})
+		item := dcs.Item{Key: key, Value: []byte(f.keys[key]), Version: 1, Session: "s"}
+		if key == "leader" && f.leaderSession != "" {
+			item.Session = f.leaderSession
+		}
+		f.Snapshot.Items = append(f.Snapshot.Items, item)
 	}
 	return Evaluate(f.Facts, f.options)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/rest"
@@ -177,4 +178,18 @@ func TestForecastDoesNotTakeReplayForRollback(t *testing.T) {
 		require.Equal(t, !isReplaying, strings.Contains(failover.Obstacle, "rolled back"), failover.Obstacle)
 		require.Equal(t, !isReplaying, strings.Contains(failover.Obstacle, "--force"), failover.Obstacle)
 	}
+}
+
+// On Kubernetes, the leader key outlives an installation that was deleted with its volumes and applied again.
+func TestMembersWithoutDataHaveNoLeader(t *testing.T) {
+	f := healthy()
+	for _, m := range []*Member{f.pg1, f.pg2, f.pg3} {
+		m.Status = rest.Status{State: cluster.StateStopped, Role: cluster.RoleUninitialized,
+			Pgregent: &api.PgregentStatus{Version: "1", Reason: string(policy.ReasonNotEligible)}}
+	}
+	f.leaderSession = "earlier"
+	result := f.evaluate()
+	require.Empty(t, result.Leader)
+	require.Equal(t, problemcode.NoLeader, result.Findings[0].Code, result.Text())
+	require.Contains(t, result.Findings[0].Remedy, "repair.md")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -33,9 +34,12 @@ func DescribeMembers(snap dcs.Snapshot, statuses []api.PollResult) (states []hea
 }
 
 // WithServingLeader returns snap with the keys that have expired under a leader that cannot use the DCS. In failsafe mode such a
-// leader keeps accepting writes, and a report that relied on the keys would say that the cluster has none. The result is only
-// for reports.
+// leader keeps accepting writes, and a report that relied on the keys would say that the cluster has none. Conversely, it omits
+// a leader key that has outlived its leader. The result is only for reports.
 func WithServingLeader(snap dcs.Snapshot, statuses []api.PollResult) dcs.Snapshot {
+	if hasAbandonedLeaderKey(snap, statuses) {
+		snap.Items = slices.DeleteFunc(slices.Clone(snap.Items), func(i dcs.Item) bool { return i.Key == cluster.KeyLeader })
+	}
 	i := slices.IndexFunc(statuses, func(a api.PollResult) bool {
 		own := a.Status.Pgregent
 		return a.Err == nil && own != nil && own.Writable && cmp.Or(own.DCSWriteError, own.DCSReadError) != ""
@@ -57,6 +61,17 @@ func WithServingLeader(snap dcs.Snapshot, statuses []api.PollResult) dcs.Snapsho
 	slices.SortFunc(items, func(a, b dcs.Item) int { return strings.Compare(a.Key, b.Key) })
 	snap.Items = items
 	return snap
+}
+
+// hasAbandonedLeaderKey reports whether the leader key is that of an earlier agent of a member that can no longer become the
+// leader. Unless another member acquires the lease, the key remains until its session expires, on Kubernetes after ten minutes.
+func hasAbandonedLeaderKey(snap dcs.Snapshot, statuses []api.PollResult) bool {
+	leader, _ := snap.Item(cluster.KeyLeader)
+	member, hasKey := snap.Item(cluster.MembersPrefix + string(leader.Value))
+	return hasKey && member.Session != leader.Session && slices.ContainsFunc(statuses, func(a api.PollResult) bool {
+		own := a.Status.Pgregent
+		return a.Member == string(leader.Value) && own != nil && own.Reason == string(policy.ReasonNotEligible)
+	})
 }
 
 // IsStoppedFormerPrimary reports whether a member was the primary, and knows of no fault that keeps its PostgreSQL from starting.

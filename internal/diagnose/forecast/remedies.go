@@ -46,6 +46,10 @@ func Remedies(snap dcs.Snapshot, statuses []api.PollResult, dcsDown bool) (all [
 	return append(all, w.electionRemedies()...)
 }
 
+// remedyNoData is the remedy for a cluster in which no member that responds has data.
+const remedyNoData = "give a member its data directory back, because the DCS still describes a cluster that has data; if that is lost " +
+	"on all members, see \"No member has data\" in /usr/share/doc/pgregent/docs/tasks/repair.md"
+
 // restoreMemberRemedy is the remedy for a failed member.
 func restoreMemberRemedy(member string) string { return "bring " + member + " back online" }
 
@@ -105,6 +109,8 @@ func (w *simulation) takeoverRemedy(missing string) string {
 	switch {
 	case best.dcsFailureReason != "":
 		return remedyRepairDCS
+	case !slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.Status.Role != cluster.RoleUninitialized }):
+		return remedyNoData
 	case !best.canBeForced():
 		return repairMemberRemedy(best.Member)
 	case slices.ContainsFunc(w.statuses, acceptsWrites): // There would be two primaries.
