@@ -383,7 +383,8 @@ func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]s
 	if len(names) == 0 {
 		return nil
 	}
-	text, err := pgsql.QueryText(ctx, l.conn, `SELECT json_object_agg(s.name, COALESCE(f.setting, s.boot_val)) FROM pg_settings s
+	var values map[string]*string
+	err := pgsql.QueryJSON(ctx, l.conn, &values, `SELECT json_object_agg(s.name, COALESCE(f.setting, s.boot_val)) FROM pg_settings s
 		LEFT JOIN LATERAL (SELECT name, setting FROM pg_file_settings WHERE lower(name) = lower(s.name)
 			AND (s.source <> 'command line' OR sourcefile = current_setting('config_file')) ORDER BY seqno DESC LIMIT 1) f ON true
 		WHERE s.pending_restart AND (f.name IS NOT NULL OR s.setting <> COALESCE(s.boot_val, '') AND s.source NOT IN ('default', 'override'))
@@ -392,12 +393,6 @@ func (l *sqlObserver) fillPendingRestart(ctx context.Context, names map[string]s
 				ELSE f.setting <> s.setting END`)
 	if err != nil {
 		return err
-	}
-	var values map[string]*string
-	if text != "" {
-		if err := json.Unmarshal([]byte(text), &values); err != nil {
-			return fmt.Errorf("parse the settings pending restart: %w", err)
-		}
 	}
 	st.PendingRestart = map[string]postgres.Change{}
 	for name, old := range names {

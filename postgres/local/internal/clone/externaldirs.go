@@ -3,6 +3,7 @@ package clone
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,16 +11,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/jackc/pgx/v5/pgconn"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
@@ -45,7 +43,7 @@ func (cl *Cloner) externalDirsOf(ctx context.Context, from postgres.Source) (Ext
 			"source", from.Name, "error", err)
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
-		source := locations[oid]
+		source := filepath.Clean(locations[oid])
 		at := cmp.Or(cl.mappedTablespaceLocation(source), cl.currentExternalDir(filepath.Join("pg_tblspc", oid)), source)
 		dirs = append(dirs, externalDir{path: filepath.Clean(at),
 			basebackupOption: "--tablespace-mapping=" + escapeEquals(source) + "="})
@@ -139,25 +137,14 @@ func (cl *Cloner) checkTablespaceLocation(location string) error {
 func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
 
 // sourceTablespaces returns the locations of the source's tablespaces by OID.
-func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
-	defer cancel()
-	conn, err := cl.client.Connect(ctx, pgclient.Target{Host: from.Host, Port: from.Port, Account: pgclient.Rewind,
-		Params: map[string]string{"statement_timeout": "5000"}})
+func (cl *Cloner) sourceTablespaces(ctx context.Context, from postgres.Source) (locations map[string]string, err error) {
+	text, err := cl.client.QuerySource(ctx, from, 5*time.Second, `SELECT coalesce(json_object_agg(oid, location), '{}')
+		FROM pg_tablespace, pg_tablespace_location(oid) location WHERE location LIKE '/%'`)
 	if err != nil {
 		return nil, err
 	}
-	defer pgsql.Close(conn)
-	const sql = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1"
-	result := pgsql.ReadWithReplayRetry(ctx, conn, func() *pgconn.ResultReader { return conn.ExecParams(ctx, sql, nil, nil, nil, nil) })
-	if result.Err != nil {
-		return nil, result.Err
-	}
-	locations := map[string]string{}
-	for _, row := range result.Rows {
-		locations[string(row[0])] = filepath.Clean(string(row[1]))
-	}
-	return locations, nil
+	err = json.Unmarshal([]byte(text), &locations)
+	return locations, err
 }
 
 // externalDirsInUse returns the external directories that the current data directory uses.

@@ -75,7 +75,7 @@ func (s *server) checkAcceptsConnections(ctx context.Context, database string) e
 	}
 	err = fmt.Errorf("the restored database %s does not accept connections; try an earlier target: %w", database, err)
 	isDamaged := strings.HasPrefix(pgsql.SQLState(err), "XX") || pgsql.SQLState(err) == "58P01" // internal_error and undefined_file
-	if isDamaged || isMissingDatabase(err) {
+	if isDamaged || pgsql.IsMissingDatabase(err) {
 		return fmt.Errorf("%w: %w", feature.ErrRecoveryFailed, err)
 	}
 	return err

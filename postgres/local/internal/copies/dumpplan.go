@@ -245,7 +245,7 @@ func resolveTables(ctx context.Context, s *server, database string, tables []str
 // missingInCluster returns the objects for whose names the member's own server has none. position is that of the copy.
 func (c *Copier) missingInCluster(ctx context.Context, database, position string, objects []catalogObject) ([]catalogObject, error) {
 	conn, err := c.Client.ConnectLocalWithoutFallback(ctx, database, pgsql.StatementTimeoutFor(ctx))
-	if isMissingDatabase(err) {
+	if pgsql.IsMissingDatabase(err) {
 		return objects, nil
 	}
 	if err != nil {

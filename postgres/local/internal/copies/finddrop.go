@@ -129,7 +129,7 @@ func (p *replayer) query(ctx context.Context, database, sql, arg string) (string
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
 	conn, err := p.in.server.Load().connectWithUserPath(ctx, database)
-	if isMissingDatabase(err) || isClosedDatabase(err) {
+	if pgsql.IsMissingDatabase(err) || isClosedDatabase(err) {
 		return "", nil
 	}
 	if err != nil {

@@ -225,13 +225,11 @@ func (s *server) connectAs(ctx context.Context, user, database string, settings 
 // connectToAnyDatabase connects to the member's database, or to template1 if that one is missing or invalid in the copy.
 func (s *server) connectToAnyDatabase(ctx context.Context) (*pgconn.PgConn, error) {
 	conn, err := s.connect(ctx, s.database)
-	if isMissingDatabase(err) || isClosedDatabase(err) {
+	if pgsql.IsMissingDatabase(err) || isClosedDatabase(err) {
 		return s.connect(ctx, "template1")
 	}
 	return conn, err
 }
-
-func isMissingDatabase(err error) bool { return pgsql.SQLState(err) == "3D000" }
 
 // isClosedDatabase reports whether a login has failed because the database is invalid or does not allow connections.
 func isClosedDatabase(err error) bool { return pgsql.SQLState(err) == "55000" }

@@ -19,7 +19,7 @@ func runUserQuery(ctx context.Context, s *server, database, sql string) (failure
 	ctx, cancel := context.WithTimeout(ctx, userQueryTimeout+time.Minute)
 	defer cancel()
 	conn, err := s.connectAsReader(ctx, database)
-	if isMissingDatabase(err) {
+	if pgsql.IsMissingDatabase(err) {
 		return fmt.Sprintf("needs the database %s, which does not exist", database), nil
 	}
 	if err != nil {

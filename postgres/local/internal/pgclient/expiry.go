@@ -2,7 +2,6 @@ package pgclient
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -14,12 +13,12 @@ import (
 // RecordPasswordExpiryTimes records when the accounts' passwords expire. PostgreSQL tells a client only that
 // authentication failed, and once the superuser's password has expired, the agent cannot log in to find out why.
 func (cl *Client) RecordPasswordExpiryTimes(ctx context.Context, conn *pgconn.PgConn) {
-	text, err := pgsql.QueryText(ctx, conn, `SELECT coalesce(json_object_agg(rolname,
+	var validUntil map[string]int64
+	err := pgsql.QueryJSON(ctx, conn, &validUntil, `SELECT coalesce(json_object_agg(rolname,
 			extract(epoch FROM greatest(rolvaliduntil, 'epoch'))::bigint), '{}')
 		FROM pg_authid WHERE rolvaliduntil < 'infinity' AND rolname IN ($1, $2, $3)`,
 		cl.WorkingCredentials(Superuser).Username, cl.WorkingCredentials(Replication).Username, cl.WorkingCredentials(Rewind).Username)
-	var validUntil map[string]int64
-	if err != nil || json.Unmarshal([]byte(text), &validUntil) != nil {
+	if err != nil {
 		return
 	}
 	cl.accounts.mu.Lock()

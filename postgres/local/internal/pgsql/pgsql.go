@@ -117,3 +117,6 @@ func SQLState(err error) string {
 	}
 	return ""
 }
+
+// IsMissingDatabase reports whether a login failed because its database does not exist.
+func IsMissingDatabase(err error) bool { return SQLState(err) == "3D000" }

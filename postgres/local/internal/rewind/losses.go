@@ -2,7 +2,6 @@ package rewind
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -165,9 +164,8 @@ const queryTimeout = 2 * time.Minute
 func queryJSON(ctx context.Context, conn *pgconn.PgConn, result any, sql string, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	text, err := pgsql.QueryText(ctx, conn, sql, args...)
-	if err != nil {
+	if err := pgsql.QueryJSON(ctx, conn, result, sql, args...); err != nil {
 		return fmt.Errorf("compare the local files with the source's: %w", err)
 	}
-	return json.Unmarshal([]byte(text), result)
+	return nil
 }

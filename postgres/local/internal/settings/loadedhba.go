@@ -3,9 +3,7 @@ package settings
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -198,13 +196,9 @@ func (m *Manager) checkHBALoad(ctx context.Context) error {
 		return err
 	}
 	defer pgsql.Close(conn)
-	text, err := pgsql.QueryText(ctx, conn, hbaLoadSQL)
-	if err != nil {
-		return err
-	}
 	var load hbaLoad
-	if err := json.Unmarshal([]byte(text), &load); err != nil {
-		return fmt.Errorf("decode the load time of pg_hba.conf: %w", err)
+	if err := pgsql.QueryJSON(ctx, conn, &load, hbaLoadSQL); err != nil {
+		return err
 	}
 	if load.Path != m.hbaPath { // The earlier reads may have been of another file.
 		m.hbaPath = load.Path

@@ -160,7 +160,8 @@ func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, fi
 	if err != nil {
 		return nil, err
 	}
-	text, err := pgsql.QueryText(ctx, conn, `SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Database', database, 'Plugin', plugin, 'RestartLSN', restart_lsn,
+	var rows []*leaderSlot
+	err = pgsql.QueryJSON(ctx, conn, &rows, `SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Database', database, 'Plugin', plugin, 'RestartLSN', restart_lsn,
 		'catalog_xmin', catalog_xmin::text::bigint, 'failover', (to_jsonb(s)->>'failover')::bool, 'state', translate(`+state+`, E'\n', '')))
 		FROM pg_catalog.pg_replication_slots s WHERE NOT pg_catalog.pg_is_in_recovery() AND NOT temporary
 		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
@@ -170,12 +171,6 @@ func (m *Manager) queryLeaderSlots(ctx context.Context, from postgres.Source, fi
 	}
 	if err != nil {
 		return nil, err
-	}
-	var rows []*leaderSlot
-	if text != "" {
-		if err := json.Unmarshal([]byte(text), &rows); err != nil {
-			return nil, fmt.Errorf("parse the list of slots: %w", err)
-		}
 	}
 	out := map[string]*leaderSlot{}
 	for _, row := range rows {

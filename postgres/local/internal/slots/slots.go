@@ -168,20 +168,17 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 	m.wanted = maps.Clone(w.Wanted)
 	m.direct = w.Direct
 	m.mu.Unlock()
-	text, err := pgsql.QueryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
+	var answer struct {
+		Recovery bool       `json:"recovery"`
+		Slots    []*slotRow `json:"slots"`
+	}
+	err := pgsql.QueryJSON(ctx, conn, &answer, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL,
 		'WALStatus', `+WALStatusSQL+`,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
 		'failover', (to_jsonb(s)->>'failover')::bool, 'synced', (to_jsonb(s)->>'synced')::bool)) FROM pg_replication_slots s))`)
 	if err != nil {
 		return nil, m.client.ClassifyError(err)
-	}
-	var answer struct {
-		Recovery bool       `json:"recovery"`
-		Slots    []*slotRow `json:"slots"`
-	}
-	if err := json.Unmarshal([]byte(text), &answer); err != nil {
-		return nil, fmt.Errorf("parse the list of slots: %w", err)
 	}
 	v := &slotPlanner{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: m.programs.Major()}
 	now, unused := m.cfg.Now(), map[string]slotIdleState{}
@@ -255,7 +252,7 @@ const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slotStep) error {
 	desired := v.Wanted[step.name]
 	conn, err := m.client.ConnectLocalWithoutFallback(ctx, desired.Database, pgsql.StatementTimeoutFor(ctx))
-	if isMissingDatabase(err) && step.action != slotAdvance {
+	if pgsql.IsMissingDatabase(err) && step.action != slotAdvance {
 		return missingDatabaseError{error: err, slot: step.name}
 	}
 	if err != nil {
@@ -283,11 +280,6 @@ func (m *Manager) applyLogicalStep(ctx context.Context, v *slotPlanner, step slo
 			"remedy", "if it was dropped on purpose, run "+slotname.RemovalCommand(step.name))
 	}
 	return err
-}
-
-// isMissingDatabase reports whether a login failed because its database does not exist.
-func isMissingDatabase(err error) bool {
-	return pgsql.SQLState(err) == "3D000"
 }
 
 // missingDatabaseError reports that a logical slot cannot be created because its database does not exist. DROP DATABASE
