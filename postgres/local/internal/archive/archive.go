@@ -117,11 +117,10 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 // containing end. end must be queried first: a segment is marked ready before the server reports a position beyond it.
 // If the archiver's next file is a partial segment or a history file, it also starts skipRejectedFile in the background.
 func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
-	var failed error
 	if !a.listingInProgress.CompareAndSwap(false, true) {
 		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
-	first, ok := fsutil.RunOrAbandon(ctx, func() wal.LSN {
+	return fsutil.TryOrAbandon(ctx, func() (wal.LSN, error) {
 		defer a.listingInProgress.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(a.dir.Join("pg_wal", "archive_status"))
@@ -140,13 +139,8 @@ func (a *Archiver) FirstUnarchivedLSN(ctx context.Context, end wal.LSN, size uin
 		if mayBeDuplicate && a.checkingRejection.CompareAndSwap(false, true) {
 			go a.skipRejectedFile(context.WithoutCancel(ctx), next)
 		}
-		failed = err
-		return first
+		return first, err
 	})
-	if !ok {
-		return 0, context.Cause(ctx)
-	}
-	return first, failed
 }
 
 // skipRejectedFile marks file as archived if PostgreSQL has failed to archive it and no recovery needs it. PostgreSQL retries a

@@ -130,6 +130,19 @@ func RunOrAbandon[T any](ctx context.Context, read func() T) (found T, ok bool) 
 	}
 }
 
+// TryOrAbandon is like RunOrAbandon for a function that can fail. If ctx ends first, the error is its cause.
+func TryOrAbandon[T any](ctx context.Context, read func() (T, error)) (T, error) {
+	var readErr error
+	found, ok := RunOrAbandon(ctx, func() (found T) {
+		found, readErr = read()
+		return found
+	})
+	if !ok {
+		return found, context.Cause(ctx)
+	}
+	return found, readErr
+}
+
 // WrapError prefixes a non-nil *err with the name of the operation. Call it with defer.
 func WrapError(err *error, what string) {
 	if *err != nil {

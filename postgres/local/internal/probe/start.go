@@ -1,7 +1,6 @@
 package probe
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,25 +105,18 @@ var segmentPattern = regexp.MustCompile(`/[0-9A-F]{24}$`)
 
 // checkFilesNeededForRecovery reports the result of describeMissingRecoveryFile.
 func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Dir, c catalogFacts) feature.ProbeResult {
-	type result struct {
-		missing string
-		err     error
-	}
-	r, ok := fsutil.RunOrAbandon(ctx, func() result {
-		missing, err := describeMissingRecoveryFile(dir, c.WALEnd)
-		return result{missing, err}
-	})
+	missing, err := fsutil.TryOrAbandon(ctx, func() (string, error) { return describeMissingRecoveryFile(dir, c.WALEnd) })
 	switch {
-	case !ok || r.err != nil:
-		return queryFailedResult(feature.ProbeWAL, database{}, cmp.Or(r.err, ctx.Err()))
-	case r.missing == "":
+	case err != nil:
+		return queryFailedResult(feature.ProbeWAL, database{}, err)
+	case missing == "":
 		return newResult(feature.ProbeWAL, "", nil, "")
 	}
 	var switchover string
 	if !c.InRecovery {
 		switchover = "`pgregent switchover --force`, then "
 	}
-	return failedResult(feature.ProbeWAL, "", r.missing,
+	return failedResult(feature.ProbeWAL, "", missing,
 		"if the file was moved, move it back; otherwise run "+switchover+p.client.FormatMemberCommand("reinit"))
 }
 

@@ -19,23 +19,14 @@ func (m *Manager) DryRunAppliedConfig(ctx context.Context) (reason string, err e
 	if conf == nil {
 		return "", errors.New("the agent has not configured PostgreSQL yet")
 	}
-	type result struct {
-		reason string
-		err    error
-	}
 	// Run in a goroutine, so that DryRunAppliedConfig can return when ctx ends even if the disk hangs.
-	r, ok := fsutil.RunOrAbandon(ctx, func() result {
+	return fsutil.TryOrAbandon(ctx, func() (string, error) {
 		if !m.tryingStart.TryLock() {
-			return result{err: errors.New("an earlier dry run of the configuration has not finished")}
+			return "", errors.New("an earlier dry run of the configuration has not finished")
 		}
 		defer m.tryingStart.Unlock()
-		reason, err := m.dryRunConfig(ctx, conf)
-		return result{reason, err}
+		return m.dryRunConfig(ctx, conf)
 	})
-	if !ok {
-		return "", ctx.Err()
-	}
-	return r.reason, r.err
 }
 
 func (m *Manager) dryRunConfig(ctx context.Context, conf *AppliedConfig) (reason string, err error) {
