@@ -69,13 +69,7 @@ func (s *Server) findCatalogLock(ctx context.Context, sqlState string) (lock cat
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), fileReadDelay)
 		defer cancel()
 	}
-	children, _ := fsutil.RunOrAbandon(ctx, func() []pgproc.Child {
-		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
-		if !pgproc.IsPostmaster(p.PID, s.cfg.DataDir) {
-			return nil
-		}
-		return pgproc.Children(p.PID)
-	})
+	children, _ := fsutil.RunOrAbandon(ctx, s.dir.ServerProcesses)
 	if !hasWaited && !isAwaited {
 		return catalogLock{}, slices.ContainsFunc(children, isWaitingLogin)
 	}

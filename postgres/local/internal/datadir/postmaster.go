@@ -20,6 +20,15 @@ func (d *Dir) PostmasterPID() (int, error) {
 	return p.PID, nil
 }
 
+// ServerProcesses returns the children of the running postmaster, or nil if there is no postmaster.
+func (d *Dir) ServerProcesses() []pgproc.Child {
+	postmaster, err := d.PostmasterPID()
+	if err != nil {
+		return nil
+	}
+	return pgproc.Children(postmaster)
+}
+
 // CheckStopped returns an error when a postmaster runs in the data directory.
 func (d *Dir) CheckStopped() error {
 	if pid, err := d.PostmasterPID(); err == nil {

@@ -57,11 +57,10 @@ func (cl *Client) connectYieldingToReplay(ctx context.Context, host string, cfg 
 // terminateDeadlockedLogins terminates the logins of the agents' users that wait for a lock while replay waits too. It reads
 // process titles, because a query would wait for the same lock.
 func (cl *Client) terminateDeadlockedLogins(ctx context.Context) {
-	postmaster, err := cl.dir.PostmasterPID()
-	if err != nil || cl.dir.IsRunningAsPrimary() {
+	if cl.dir.IsRunningAsPrimary() {
 		return
 	}
-	waiting := slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !strings.HasSuffix(c.Title, " waiting") })
+	waiting := slices.DeleteFunc(cl.dir.ServerProcesses(), func(c pgproc.Child) bool { return !strings.HasSuffix(c.Title, " waiting") })
 	if !slices.ContainsFunc(waiting, func(c pgproc.Child) bool { return c.HasProcessType("startup") }) {
 		return
 	}

@@ -83,12 +83,8 @@ func describeMissingRecoveryFile(dir *datadir.Dir, end wal.LSN) (string, error) 
 			return name + " is empty", nil
 		}
 	}
-	postmaster, err := dir.PostmasterPID()
-	if err != nil {
-		return "", nil // checkLockFilesAndSockets reports that.
-	}
 	// If pg_wal is replaced by a copy, the receiver keeps acknowledging commits that it writes to the deleted original.
-	for _, c := range pgproc.Children(postmaster) {
+	for _, c := range dir.ServerProcesses() {
 		if !c.HasProcessType("walreceiver") {
 			continue
 		}
@@ -124,11 +120,7 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 // its startup process, for example, keeps acknowledging commits and cannot be promoted.
 func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) feature.ProbeResult {
 	suspended, ok := fsutil.RunOrAbandon(ctx, func() []pgproc.Child {
-		postmaster, err := dir.PostmasterPID()
-		if err != nil {
-			return nil
-		}
-		return slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.IsStoppedBySignal() })
+		return slices.DeleteFunc(dir.ServerProcesses(), func(c pgproc.Child) bool { return !c.IsStoppedBySignal() })
 	})
 	switch {
 	case !ok:
