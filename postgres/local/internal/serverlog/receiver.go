@@ -1,17 +1,12 @@
 package serverlog
 
 import (
-	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
-
-// receiverLogTailBytes is how much of a log file is searched for the WAL receiver's error, in bytes.
-const receiverLogTailBytes = 64 << 10
 
 // receiverErrorPattern matches the messages with which PostgreSQL gives up an attempt to stream.
 var receiverErrorPattern = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
@@ -31,7 +26,9 @@ func (l *Log) FileSizes() map[string]int64 {
 // LastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
 func (l *Log) LastReceiverError(offsets map[string]int64) string {
 	for _, file := range append(l.collectorFiles(), l.path) {
-		for _, entry := range slices.Backward(parseFile(file, readTail(file, offsets[file]))) {
+		text, _ := readTail(file, offsets[file])
+		completeLines := text[:strings.LastIndexByte(text, '\n')+1]
+		for _, entry := range slices.Backward(parseFile(file, completeLines)) {
 			if entry.Severity != "" && receiverErrorPattern.MatchString(entry.Message) {
 				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
 				return entry.text()
@@ -39,24 +36,4 @@ func (l *Log) LastReceiverError(offsets map[string]int64) string {
 		}
 	}
 	return ""
-}
-
-// readTail returns the complete lines of a file after an offset, at most the last receiverLogTailBytes bytes.
-func readTail(path string, offset int64) string {
-	f, err := os.Open(path)
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = f.Close() }()
-	end := fsutil.FileSize(path)
-	if offset > end { // the file was truncated
-		offset = 0
-	}
-	start := max(offset, end-receiverLogTailBytes)
-	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
-	text := string(b)
-	if start > offset {
-		_, text, _ = strings.Cut(text, "\n")
-	}
-	return text[:strings.LastIndexByte(text, '\n')+1]
 }

@@ -209,28 +209,33 @@ func (l *Log) ExitReason() string {
 
 // readLastOutput returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
 func (l *Log) readLastOutput(path string) (text string, cut bool) {
+	from, known := l.startOffsets[path]
+	text, cut = readTail(path, from)
+	if i := strings.LastIndex(text, startMark); i >= 0 { // the agent was started after the server
+		return text[i:], false
+	}
+	wasRotated := path == l.path && fsutil.Exists(path) && (!known || from > fsutil.FileSize(path))
+	return text, cut || wasRotated
+}
+
+// readTail returns the content of a file after an offset, at most the last 64 kB. cut reports whether that limit has
+// omitted any lines.
+func readTail(path string, offset int64) (text string, cut bool) {
 	const maxSize = 64 << 10
 	f, err := os.Open(path)
 	if err != nil {
 		return "", false
 	}
 	defer func() { _ = f.Close() }()
-	end, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
-		return "", false
+	end := fsutil.FileSize(path)
+	if offset > end { // the file was truncated
+		offset = 0
 	}
-	from, known := l.startOffsets[path]
-	if from > end {
-		from, known = 0, false
+	start := max(offset, end-maxSize)
+	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
+	if start > offset {
+		_, text, _ = strings.Cut(string(b), "\n") // the first line may be partial
+		return text, true
 	}
-	b, _ := io.ReadAll(io.NewSectionReader(f, max(from, end-maxSize), maxSize))
-	text, cut = string(b), !known && path == l.path // the log was rotated since
-	if end-maxSize > from {
-		cut = true
-		_, text, _ = strings.Cut(text, "\n") // the first line may be partial
-	}
-	if i := strings.LastIndex(text, startMark); i >= 0 { // the agent was started after the server
-		text, cut = text[i:], false
-	}
-	return text, cut
+	return string(b), false
 }
