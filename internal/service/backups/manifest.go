@@ -3,10 +3,7 @@ package backups
 import (
 	"bytes"
 	"context"
-	"crypto/aes"
 	"crypto/cipher"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -208,15 +205,7 @@ func writeManifest(ctx context.Context, repo backup.Repository, key string, m Ma
 }
 
 func manifestCipher(key string) (cipher.AEAD, error) {
-	derived, err := hkdf.Key(sha256.New, []byte(key), nil, sealedPrefix, 32)
-	if err != nil {
-		return nil, err
-	}
-	block, err := aes.NewCipher(derived)
-	if err != nil {
-		return nil, err
-	}
-	return cipher.NewGCMWithRandomNonce(block)
+	return protected.NewCipher([]byte(key), sealedPrefix)
 }
 
 // equal reports whether two manifests have the same encoding.

@@ -81,21 +81,26 @@ var errCannotOpen = errors.New("the value is damaged or was sealed with another 
 // keyring seals with its first cipher and opens with all. It is empty if the member has no key.
 type keyring []cipher.AEAD
 
+// NewCipher returns an AES-256-GCM cipher with random nonces. Its key is derived from secret, and differs for each purpose.
+func NewCipher(secret []byte, purpose string) (cipher.AEAD, error) {
+	key, err := hkdf.Key(sha256.New, secret, nil, purpose, 32)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	return cipher.NewGCMWithRandomNonce(block)
+}
+
 // newKeyring derives the ciphers of one cluster. Clusters that share a key thus cannot open each other's settings.
 func newKeyring(keys [][]byte, scope string) (ring keyring, err error) {
 	for _, key := range keys {
 		if len(key) < MinKeySize {
 			return nil, fmt.Errorf("a cluster key has %d bytes, expected at least %d", len(key), MinKeySize)
 		}
-		derived, err := hkdf.Key(sha256.New, key, nil, "pgregent protected settings of "+scope, 32)
-		if err != nil {
-			return nil, err
-		}
-		block, err := aes.NewCipher(derived)
-		if err != nil {
-			return nil, err
-		}
-		aead, err := cipher.NewGCMWithRandomNonce(block)
+		aead, err := NewCipher(key, "pgregent protected settings of "+scope)
 		if err != nil {
 			return nil, err
 		}
