@@ -180,9 +180,6 @@ func ReadManifest(ctx context.Context, repo backup.Repository, key string) (m Ma
 	if err = manifestFormat.Unmarshal(data, &m); err != nil && !errors.Is(err, versioned.ErrUnsupported) {
 		return Manifest{}, fmt.Errorf("%w: %w", errDamagedManifest, err)
 	}
-	if test := m.LastTest; test != nil && test.EndedAt.IsZero() { // Older manifests lack the field.
-		test.EndedAt = test.StartedAt
-	}
 	return m, err
 }
 
