@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -59,10 +60,7 @@ func (j job) backUp(ctx context.Context) (*backup.Backup, error) {
 
 	// No time can be restored from the backup until a later commit is archived, which may be never if the cluster is idle.
 	j.progress(flushStep)
-	select {
-	case <-time.After(min(time.Until(b.StoppedAt), 2*time.Second) + time.Millisecond):
-	case <-ctx.Done():
-	}
+	_ = osproc.Sleep(ctx, min(time.Until(b.StoppedAt), 2*time.Second)+time.Millisecond)
 	if _, err := j.Flush(ctx); err != nil && ctx.Err() == nil {
 		j.Log.Warn("failed to archive the latest WAL", "error", err)
 	}

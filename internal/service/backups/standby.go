@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -40,12 +41,7 @@ func (j job) backUpFromStandby(ctx context.Context, standby cluster.Member, opti
 	defer renewer.Wait()
 	defer cancel(nil)
 	renewer.Go(func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(sourceRenewalInterval):
-			}
+		for osproc.Sleep(ctx, sourceRenewalInterval) == nil {
 			if _, err := request(ctx); err != nil {
 				cancel(fmt.Errorf("the standby no longer serves its files: %w", err))
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -125,9 +126,7 @@ func (a *admission) awaitRules(ctx context.Context, member string) ([][]pghba.Ru
 			}
 			return s.versions, nil
 		}
-		select {
-		case <-time.After(rereadBackoff):
-		case <-deadline.Done():
+		if osproc.Sleep(deadline, rereadBackoff) != nil {
 			return nil, cmp.Or(s.err, deadline.Err())
 		}
 	}

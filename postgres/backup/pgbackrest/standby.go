@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
 
@@ -171,10 +172,8 @@ func awaitListener(ctx context.Context, address string) error {
 		if err == nil {
 			return conn.Close()
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, 20*time.Millisecond) != nil {
 			return fmt.Errorf("not listening after %v: %w", serverStartTimeout, err)
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

@@ -62,9 +62,9 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	if err != nil {
 		return err
 	}
-	ended := make(chan struct{})
-	defer close(ended)
-	go b.stopAfterRecovery(ended)
+	polling, stopPolling := context.WithCancel(ctx)
+	defer stopPolling()
+	go b.stopAfterRecovery(polling)
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
 		Dir: b.dir.Path, Env: env, IsUserProgram: true, IsPostmaster: true,
 		StallTimeout: b.cfg.CopyStallTimeout})
@@ -96,14 +96,8 @@ func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 }
 
 // stopAfterRecovery requests a fast shutdown as soon as recovery has finished.
-func (b *Bootstrapper) stopAfterRecovery(ended <-chan struct{}) {
-	tick := time.Tick(50 * time.Millisecond)
-	for {
-		select {
-		case <-ended:
-			return
-		case <-tick:
-		}
+func (b *Bootstrapper) stopAfterRecovery(ctx context.Context) {
+	for osproc.Sleep(ctx, 50*time.Millisecond) == nil {
 		p, err := pgproc.ReadPIDFile(b.dir.Path)
 		if err == nil && p.Status == "ready" && pgproc.IsPostmaster(p.PID, b.dir.Path) {
 			_ = osproc.Kill(p.PID, syscall.SIGINT) // it may have exited

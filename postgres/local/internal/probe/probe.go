@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -98,10 +99,8 @@ func (p prober) connect(ctx context.Context, t pgclient.Target) (*pgconn.PgConn,
 		if !isFull || i == retries {
 			return conn, err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, rand.N(backoff)) != nil {
 			return nil, err
-		case <-time.After(rand.N(backoff)):
 		}
 	}
 }
