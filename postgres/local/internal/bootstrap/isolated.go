@@ -41,9 +41,6 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	if len(b.dir.Path) > 80 { // socket paths are limited in length
 		parameters["unix_socket_directories"] = "."
 	}
-	for name, value := range c.Settings {
-		parameters[name] = strconv.Itoa(value)
-	}
 	if err := errors.Join(atomicfile.Remove(b.dir.Join("standby.signal")), atomicfile.Remove(b.dir.Join("recovery.signal"))); err != nil {
 		return err
 	}
@@ -53,7 +50,7 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 			return err
 		}
 	}
-	args, remove, err := b.prepareIsolatedServerArgs(parameters)
+	args, remove, err := b.prepareIsolatedServerArgs(c, parameters)
 	if err != nil {
 		return err
 	}
@@ -107,7 +104,7 @@ func (b *Bootstrapper) stopAfterRecovery(ctx context.Context) {
 }
 
 // prepareIsolatedServerArgs writes the configuration for an isolated server and returns the arguments that select it.
-func (b *Bootstrapper) prepareIsolatedServerArgs(parameters map[string]string) (args []string, remove func(), err error) {
+func (b *Bootstrapper) prepareIsolatedServerArgs(c datadir.Control, parameters map[string]string) (args []string, remove func(), err error) {
 	hba, removeHBA, err := b.dir.CreateSecretFile("local all all reject\n")
 	if err != nil {
 		return nil, nil, err
@@ -118,6 +115,9 @@ func (b *Bootstrapper) prepareIsolatedServerArgs(parameters map[string]string) (
 		return nil, nil, err
 	}
 	parameters = maps.Clone(parameters)
+	for name, value := range c.Settings { // Prepared transactions, for example, do not fit into the defaults.
+		parameters[name] = strconv.Itoa(value)
+	}
 	parameters["hba_file"], parameters["ident_file"] = hba, ident
 	conf, removeConf, err := b.dir.CreateSecretFile(pgconf.FormatAutoConf(parameters))
 	remove = func() { removeHBA(); removeIdent(); removeConf() }
@@ -159,10 +159,7 @@ func (b *Bootstrapper) runInSingleUserMode(ctx context.Context, sql string) erro
 	// Single-user mode has no archiver. With archive_mode off, its checkpoint would remove WAL that is not archived yet.
 	parameters := map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic", "log_statement": "none",
 		"allow_system_table_mods": "on", "archive_mode": "on", "search_path": "pg_catalog"}
-	for name, value := range c.Settings { // Prepared transactions, for example, do not fit into the defaults.
-		parameters[name] = strconv.Itoa(value)
-	}
-	args, remove, err := b.prepareIsolatedServerArgs(parameters)
+	args, remove, err := b.prepareIsolatedServerArgs(c, parameters)
 	if err != nil {
 		return err
 	}

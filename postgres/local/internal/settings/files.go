@@ -32,14 +32,8 @@ func (m *Manager) renderConf(f postgresqlConfInputs) string {
 	if f.include != "" {
 		fmt.Fprintf(&b, "include '%s'\n\n", pgconf.Escape(f.include))
 	}
-	write := func(name, value string) { fmt.Fprintf(&b, "%s = '%s'\n", name, pgconf.Escape(value)) }
-	for _, name := range slices.Sorted(maps.Keys(f.parameters)) {
-		if name != "hba_file" && name != "ident_file" {
-			write(name, f.parameters[name])
-		}
-	}
-	write("hba_file", f.hba)
-	write("ident_file", f.ident)
+	b.WriteString(pgconf.FormatAutoConf(f.parameters)) // addAccessFileItem has removed hba_file and ident_file.
+	b.WriteString(pgconf.FormatAutoConf(map[string]string{"hba_file": f.hba, "ident_file": f.ident}))
 	if len(f.recovery) > 0 {
 		b.WriteString("\n# recovery.conf\n")
 		b.WriteString(pgconf.FormatAutoConf(f.recovery))
