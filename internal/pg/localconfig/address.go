@@ -71,3 +71,15 @@ func parsePort(text string) (int, error) {
 	}
 	return port, nil
 }
+
+// ChoosePort returns preferred if that TCP port is free on host, and otherwise any free port.
+func ChoosePort(host string, preferred int) (int, error) {
+	l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(preferred)))
+	if err != nil {
+		l, err = net.Listen("tcp", net.JoinHostPort(host, "0"))
+	}
+	if err != nil {
+		return 0, fmt.Errorf("find a free port: %w", err)
+	}
+	return l.Addr().(*net.TCPAddr).Port, l.Close()
+}

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/pg/backrest"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/backup"
 )
@@ -118,7 +119,7 @@ func (t *Tool) configureServer(dir string) (source, error) {
 	if s.ServerCert, err = selfSign(member, c.Host); err != nil {
 		return source{}, err
 	}
-	if s.Port, err = choosePort(c.ListenHost, cmp.Or(c.Port, defaultServerPort)); err != nil {
+	if s.Port, err = localconfig.ChoosePort(c.ListenHost, cmp.Or(c.Port, defaultServerPort)); err != nil {
 		return source{}, err
 	}
 	options := localOptions(dir)
@@ -152,16 +153,6 @@ func selfSign(member tls.Certificate, host string) ([]byte, error) {
 
 func encodeCertificate(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
-}
-
-func choosePort(host string, preferred int) (int, error) {
-	l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(preferred)))
-	if err != nil {
-		if l, err = net.Listen("tcp", net.JoinHostPort(host, "0")); err != nil {
-			return 0, err
-		}
-	}
-	return l.Addr().(*net.TCPAddr).Port, l.Close()
 }
 
 func awaitListener(ctx context.Context, address string) error {

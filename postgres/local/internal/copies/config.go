@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/pg/localconfig"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -92,14 +92,7 @@ func (c *Copier) choosePort(r record) (int, error) {
 	if r.isPrivate() {
 		return 5432, nil
 	}
-	listener, err := net.Listen("tcp", ":"+strconv.Itoa(r.Port))
-	if err != nil {
-		listener, err = net.Listen("tcp", ":0")
-	}
-	if err != nil {
-		return 0, fmt.Errorf("find a free port: %w", err)
-	}
-	return listener.Addr().(*net.TCPAddr).Port, listener.Close()
+	return localconfig.ChoosePort("", r.Port)
 }
 
 // isolatingParameters returns the parameters for the command line, where ALTER SYSTEM cannot override them. They keep the copy
