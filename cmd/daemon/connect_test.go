@@ -96,7 +96,7 @@ func TestConnectingStoreRetries(t *testing.T) {
 			if !up.Load() {
 				return nil, dcs.ErrUnavailable
 			}
-			return dcsclient.New(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
+			return dcsclient.New(memory.NewServer(dcs.ProcessClock()).Open("/service/demo")), nil
 		}, slog.New(slog.DiscardHandler))
 		require.NoError(t, store.awaitConfigurationError())
 		<-store.foundUnavailable

@@ -73,7 +73,7 @@ func (o Options) openStoreWithSettings(ctx context.Context, c *config.Config, se
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.DCSSectionName(), err)
 	}
-	return dcsclient.New(store, nil), nil
+	return dcsclient.New(store), nil
 }
 
 // reloadableStoreSettings returns the settings from next that can be applied to the open DCS client: all settings for

@@ -207,7 +207,7 @@ func TestCertificates(t *testing.T) {
 // replacing the session.
 func TestLongestMinimum(t *testing.T) {
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Config: map[string]any{"session_ttl_min": "30s"}})
-	s := dcsclient.New(open(t, consul.Config{Addresses: c.URLs()}), nil)
+	s := dcsclient.New(open(t, consul.Config{Addresses: c.URLs()}))
 	ctx, cancel := within(callTimeout)
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)

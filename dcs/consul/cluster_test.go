@@ -77,7 +77,7 @@ type holder struct {
 // hold acquires the lease through s and renews it until stop is called. stop waits for the loop to exit.
 func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	t.Helper()
-	h = &holder{t: t, store: dcsclient.New(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
+	h = &holder{t: t, store: dcsclient.New(s), clock: dcs.ProcessClock(), least: time.Hour,
 		lease: lease.NewLease(lease.Identity{Name: "pg1", Nonce: "nonce-1"})}
 	if err := h.step(); err != nil {
 		t.Fatalf("the lease was not acquired: %v", err)

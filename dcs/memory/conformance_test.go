@@ -84,7 +84,7 @@ func TestConformanceWithSlack(t *testing.T) {
 // A Client must preserve the contract of the Store that it wraps. This test runs in real time.
 func TestConformanceOfClient(t *testing.T) {
 	h := harness(faultydcs.NewServer(dcs.Boottime()), func(s dcs.Store) dcs.Store {
-		return dcsclient.New(s, &dcsclient.Options{Timeout: time.Minute})
+		return dcsclient.New(s)
 	})
 	h.TTL = 300 * time.Millisecond
 	run(t, h)

@@ -149,7 +149,7 @@ func (c *Config) newDCSClient() *dcsclient.Client {
 	if client, ok := c.Store.(*dcsclient.Client); ok {
 		return client
 	}
-	return dcsclient.New(c.Store, nil)
+	return dcsclient.New(c.Store)
 }
 
 // applyDefaultsAndValidate fills in defaults from the Controller and returns one error that lists every missing or

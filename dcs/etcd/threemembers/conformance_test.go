@@ -35,7 +35,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcsclient.New(s, &dcsclient.Options{Timeout: 5 * time.Second})
+		return dcsclient.New(s)
 	})
 	h.Sessions = 1000
 	h.Restart = func(testing.TB) {

@@ -31,7 +31,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcsclient.New(s, &dcsclient.Options{Timeout: 10 * time.Second})
+		return dcsclient.New(s)
 	})
 	h.Restart = func(testing.TB) {
 		var all sync.WaitGroup

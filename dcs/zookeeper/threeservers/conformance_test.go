@@ -28,7 +28,7 @@ func TestConformance(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Open: %v", err)
 		}
-		return dcsclient.New(s, &dcsclient.Options{Timeout: 5 * time.Second})
+		return dcsclient.New(s)
 	})
 	h.Restart = func(testing.TB) {
 		for i := range servers {

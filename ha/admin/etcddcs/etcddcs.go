@@ -28,6 +28,6 @@ func Backend() admin.Backend {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", section, err)
 		}
-		return dcsclient.New(store, nil), nil
+		return dcsclient.New(store), nil
 	}}
 }

@@ -28,7 +28,7 @@ func Backend() admin.Backend {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", section, err)
 		}
-		return dcsclient.New(store, nil), nil
+		return dcsclient.New(store), nil
 	}}
 }
 

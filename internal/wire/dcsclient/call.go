@@ -48,7 +48,7 @@ func (c Call) mutates() bool { return c != CallRead && c != CallWatch }
 // it may be more precise ("not sent"). A conforming backend returns within this time.
 const abandonGrace = 10 * time.Millisecond
 
-// runCall makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it
+// runCall makes one call, counts it and wraps its error. If onLateResult is not nil, it
 // receives the result of an abandoned call that eventually succeeded.
 func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject, do func(context.Context) (R, error),
 	onLateResult func(R)) (R, error) {
@@ -57,16 +57,10 @@ func runCall[R any](ctx context.Context, c *Client, call Call, subj callSubject,
 		c.stats.countRejectedLocally(call)
 		return none, wrapCallError(call, subj, err)
 	}
-	if c.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout,
-			fmt.Errorf("no response within %v: %w", c.timeout, context.DeadlineExceeded))
-		defer cancel()
-	}
-	start := c.clock.Now()
+	start := time.Now()
 	r, err := callAndAbandonIfHung(ctx, do, onLateResult)
 	err = classifyError(ctx, call, err)
-	c.stats.countFinished(call, err, c.clock.Now()-start)
+	c.stats.countFinished(call, err, time.Since(start))
 	if err != nil {
 		return none, wrapCallError(call, subj, err)
 	}

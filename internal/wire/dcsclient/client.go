@@ -1,4 +1,4 @@
-// Package dcsclient wraps a dcs.Store with timeouts, error context and counters.
+// Package dcsclient wraps a dcs.Store with a bound on each call, error context and counters.
 package dcsclient
 
 import (
@@ -14,7 +14,7 @@ import (
 
 // Client wraps a Store and adds what every caller needs, so that backends do not have to implement it:
 //
-//   - A timeout for each call. No call outlives its context by more than 10 ms, even if the backend ignores the
+//   - A bound on each call. No call outlives its context by more than 10 ms, even if the backend ignores the
 //     context; such a call is abandoned and counted in CallStats.Abandoned.
 //   - Errors that name the operation, such as "dcs: commit lease,leader: ...". They still match with errors.Is.
 //   - Error classification on cancellation. A Commit, OpenSession, Renew or Session.Close that was in flight returns
@@ -28,34 +28,15 @@ import (
 // An abandoned call may still take effect later, like any request that timed out. If an abandoned OpenSession succeeds,
 // Client closes the session.
 type Client struct {
-	store   dcs.Store
-	timeout time.Duration
-	clock   dcs.Clock
-	stats   *counters
+	store dcs.Store
+	stats *counters
 }
 
 var _ dcs.Store = (*Client)(nil)
 
-// Options configures a Client. The zero value is valid.
-type Options struct {
-	// Timeout limits each call, in addition to its context. For Watch it limits only the setup. Zero or less means no
-	// timeout.
-	Timeout time.Duration
-
-	// Clock measures latencies. Nil means a ProcessClock.
-	Clock dcs.Clock
-}
-
-// New returns a Client that wraps s. o may be nil. Closing the Client closes s.
-func New(s dcs.Store, o *Options) *Client {
-	c := &Client{store: s, stats: newCounters()}
-	if o != nil {
-		c.timeout, c.clock = o.Timeout, o.Clock
-	}
-	if c.clock == nil {
-		c.clock = dcs.ProcessClock()
-	}
-	return c
+// New returns a Client that wraps s. Closing the Client closes s.
+func New(s dcs.Store) *Client {
+	return &Client{store: s, stats: newCounters()}
 }
 
 // errNilResult reports a backend that returned neither a result nor an error.
@@ -81,9 +62,9 @@ func (c *Client) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	}, nil)
 }
 
-// Watch implements Store. The timeout applies to the setup, not to the lifetime of the watch.
+// Watch implements Store.
 func (c *Client) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
-	// The watch has its own context, which is canceled with the caller's or when the setup times out.
+	// The watch has its own context, which is canceled with the caller's or when the setup fails.
 	watchCtx, cancel := context.WithCancel(ctx)
 	ch, err := runCall(ctx, c, CallWatch, callSubject{text: strings.Join(keys, ",")},
 		func(setup context.Context) (<-chan struct{}, error) {
@@ -148,7 +129,7 @@ func (c *Client) Backend() dcs.Store { return c.store }
 // Problems implements Store.
 func (c *Client) Problems() []problem.Problem { return c.store.Problems() }
 
-// clientSession applies the Client's timeout, error handling and counters to a Session.
+// clientSession applies the Client's bound on calls, error handling and counters to a Session.
 type clientSession struct {
 	dcs.Session
 	client *Client

@@ -15,12 +15,12 @@ import (
 )
 
 // open returns a Client backed by an in-memory store.
-func open(o *dcsclient.Options) *dcsclient.Client {
-	return dcsclient.New(faultydcs.NewServer(memory.NewManualClock()).Open("p"), o)
+func open() *dcsclient.Client {
+	return dcsclient.New(faultydcs.NewServer(memory.NewManualClock()).Open("p"))
 }
 
 func TestClientErrorsNameTheOperation(t *testing.T) {
-	c := open(nil)
+	c := open()
 	ctx := t.Context()
 	ses, err := c.OpenSession(ctx, time.Second)
 	if err != nil {
@@ -95,19 +95,21 @@ func (d contextIgnoringStore) OpenSession(ctx context.Context, ttl time.Duration
 	return d.Store.OpenSession(context.WithoutCancel(ctx), ttl)
 }
 
-// A call returns on time with the right error, whether or not the backend honors its context, and whether the caller's
-// deadline or the Client's timeout expires.
+// oneSecond returns a context that ends after a second.
+func oneSecond(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// A call returns on time with the right error, whether or not the backend honors its context.
 func TestClientCallsReturnOnTime(t *testing.T) {
-	for name, timeout := range map[string]time.Duration{"context": 0, "time-out": time.Second} {
-		for _, ignores := range []bool{false, true} {
-			t.Run(name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { callsEndInTime(t, timeout, ignores) })
-			})
-		}
+	for _, ignores := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) { callsEndInTime(t, ignores) })
 	}
 }
 
-func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
+func callsEndInTime(t *testing.T, ignores bool) {
 	t.Helper()
 	mem := faultydcs.NewServer(memory.NewManualClock()).Open("p")
 	var s dcs.Store = mem
@@ -119,11 +121,7 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 		mem.Clear()
 		s = contextIgnoringStore{mem, respond}
 	}
-	c := dcsclient.New(s, &dcsclient.Options{Timeout: timeout})
-	limit := time.Hour
-	if timeout == 0 {
-		limit = time.Second
-	}
+	c := dcsclient.New(s)
 	calls := map[dcsclient.Call]func(context.Context) error{
 		dcsclient.CallRead:        func(ctx context.Context) error { _, err := c.Read(ctx); return err },
 		dcsclient.CallCommit:      func(ctx context.Context) error { _, err := c.Commit(ctx, dcs.Txn{}); return err },
@@ -131,10 +129,8 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 		dcsclient.CallOpenSession: func(ctx context.Context) error { _, err := c.OpenSession(ctx, time.Minute); return err },
 	}
 	for call, do := range calls {
-		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		start := time.Now()
-		err := do(ctx)
-		cancel()
+		err := do(oneSecond(t))
 		if took := time.Since(start); took < time.Second || took > time.Second+10*time.Millisecond {
 			t.Errorf("%s took %v", call, took)
 		}
@@ -156,8 +152,8 @@ func TestClientClosesALateSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := faultydcs.NewServer(memory.NewManualClock())
 		respond := make(chan struct{})
-		c := dcsclient.New(contextIgnoringStore{srv.Open("p"), respond}, &dcsclient.Options{Timeout: time.Second})
-		if _, err := c.OpenSession(t.Context(), time.Minute); !errors.Is(err, dcs.ErrUnknown) {
+		c := dcsclient.New(contextIgnoringStore{srv.Open("p"), respond})
+		if _, err := c.OpenSession(oneSecond(t), time.Minute); !errors.Is(err, dcs.ErrUnknown) {
 			t.Fatalf("OpenSession: %v", err)
 		}
 		close(respond)
@@ -168,33 +164,11 @@ func TestClientClosesALateSession(t *testing.T) {
 	})
 }
 
-// The timeout applies to the setup of a watch and must not cancel it later.
-func TestClientWatchOutlivesTheTimeout(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := open(&dcsclient.Options{Timeout: time.Second})
-		ctx, cancel := context.WithCancel(t.Context())
-		wake, err := c.Watch(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		<-time.After(time.Minute)
-		if _, err := c.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}}); err != nil {
-			t.Fatal(err)
-		}
-		if _, open := <-wake; !open {
-			t.Fatal("the timeout closed the watch")
-		}
-		cancel()
-		if _, open := <-wake; open {
-			t.Error("unexpected notification")
-		}
-	})
-}
+func TestClientStats(t *testing.T) { synctest.Test(t, testClientStats) }
 
-func TestClientStats(t *testing.T) {
-	clock := memory.NewManualClock()
-	mem := faultydcs.NewServer(clock).Open("p")
-	c := dcsclient.New(slowCommitStore{mem, clock}, &dcsclient.Options{Clock: clock})
+func testClientStats(t *testing.T) {
+	mem := faultydcs.NewServer(memory.NewManualClock()).Open("p")
+	c := dcsclient.New(slowCommitStore{mem})
 	ctx := t.Context()
 	txn := dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.Put("k", nil)}}
 	for range 3 {
@@ -240,13 +214,10 @@ func countCalls(l dcsclient.Latency) (n uint64) {
 }
 
 // slowCommitStore takes 3 ms for each Commit.
-type slowCommitStore struct {
-	dcs.Store
-	clock *memory.ManualClock
-}
+type slowCommitStore struct{ dcs.Store }
 
 func (s slowCommitStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	s.clock.Advance(3 * time.Millisecond)
+	<-time.After(3 * time.Millisecond)
 	return s.Store.Commit(ctx, txn)
 }
 
@@ -277,8 +248,8 @@ func TestClientClassifiesLateReplies(t *testing.T) {
 		{errors.New("connection reset"), true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := dcsclient.New(lateReplyStore{open(nil), test.backendErr}, &dcsclient.Options{Timeout: time.Second})
-			_, err := c.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}})
+			c := dcsclient.New(lateReplyStore{open(), test.backendErr})
+			_, err := c.Commit(oneSecond(t), dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}})
 			if errors.Is(err, dcs.ErrUnknown) != test.unknown || !errors.Is(err, test.backendErr) {
 				t.Errorf("the backend returned %v, the Client %v", test.backendErr, err)
 			}
@@ -313,9 +284,9 @@ func TestClientCancelsFailedWatch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w.Store, w.got = open(nil), make(chan context.Context, 1)
-				c := dcsclient.New(w, &dcsclient.Options{Timeout: time.Second})
-				ch, err := c.Watch(t.Context(), "k")
+				w.Store, w.got = open(), make(chan context.Context, 1)
+				c := dcsclient.New(w)
+				ch, err := c.Watch(oneSecond(t), "k")
 				if err == nil || ch != nil {
 					t.Errorf("Watch returned a channel: %v, and the error %v", ch != nil, err)
 				}

@@ -41,7 +41,7 @@ func (s embeddingStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs
 
 func TestWrappingLosesNothing(t *testing.T) {
 	backend := cachingStore{memory.NewServer(dcs.ProcessClock()).Open("/service/demo")}
-	client := dcsclient.New(embeddingStore{backend}, nil)
+	client := dcsclient.New(embeddingStore{backend})
 	defer func() { _ = client.Close() }()
 
 	snapshot, age, ok := client.Cached()

@@ -30,7 +30,7 @@ func TestConformance(t *testing.T) {
 		s, err := etcd.Open(ctx, etcd.Config{Endpoints: addrs, Protocol: "https", Prefix: prefix, UseProxies: true,
 			CACert: all[0].CACert, Cert: all[0].Cert, Key: all[0].Key, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		require.NoError(t, err)
-		return dcsclient.New(s, &dcsclient.Options{Timeout: 5 * time.Second})
+		return dcsclient.New(s)
 	})
 	h.Ignore = []string{"cmd/internal/embedded.", "os/exec."} // the supervisors
 	h.Restart = func(t testing.TB) {
