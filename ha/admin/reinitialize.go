@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -101,10 +102,8 @@ func (c *Client) WaitForReinitialize(ctx context.Context, members []string, repo
 	s, remaining, err := c.readMembers(ctx, members...)
 	// A clone does not need the DCS, so a short outage must not end the wait.
 	for began := time.Now(); errors.Is(err, ErrUnavailable) && time.Since(began) < reinitializeOutageTimeout; {
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, reinitializePollInterval) != nil {
 			return newError(ErrOutcomeUnknown, "%w", c.contextErr(ctx))
-		case <-time.After(reinitializePollInterval):
 		}
 		s, remaining, err = c.readMembers(ctx, members...)
 	}

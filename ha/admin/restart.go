@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -242,10 +243,8 @@ func (c *Client) checkPendingSettingsApplied(ctx context.Context, s ops.State, b
 			}
 			return nil
 		}
-		select {
-		case <-wait.Done():
+		if osproc.Sleep(wait, outcomePollInterval) != nil {
 			return failure
-		case <-time.After(outcomePollInterval):
 		}
 	}
 }

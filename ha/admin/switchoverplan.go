@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/ops"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -278,10 +279,8 @@ func (c *Client) whyCandidateIsStalled(ctx context.Context, s ops.State, candida
 		case isOverdue:
 			return fmt.Sprintf("%s lacks WAL and receives none; check its WAL receiver and the network", candidate)
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, outcomePollInterval) != nil {
 			return ""
-		case <-time.After(outcomePollInterval):
 		}
 	}
 }

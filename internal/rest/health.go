@@ -6,11 +6,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -32,12 +32,10 @@ const (
 func (a *API) awaitDeterminedReport(x *exchange) {
 	for x.report.Undetermined && x.now.Sub(a.startedAt) < startupGrace ||
 		(x.report.State != cluster.StateRunning || x.report.Bootstrapping) && x.now.Sub(x.report.BootstrappedAt) < startupGrace {
-		select {
-		case <-x.req.Context().Done():
+		if osproc.Sleep(x.req.Context(), startupPollInterval) != nil {
 			return
-		case <-time.After(startupPollInterval):
-			x.report, x.now = a.node.Report(), time.Now()
 		}
+		x.report, x.now = a.node.Report(), time.Now()
 	}
 }
 
@@ -174,8 +172,6 @@ func formatTagValue(v any) string {
 	switch v := v.(type) {
 	case string:
 		return v
-	case bool:
-		return strconv.FormatBool(v)
 	case float64:
 		return pyvalue.FormatFloat(v)
 	}

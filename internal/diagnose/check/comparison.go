@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -36,9 +37,7 @@ func fetchLeaderComparison(ctx context.Context, client *rest.Client, apiURL stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmationTimeout)
 	defer cancel()
-	select {
-	case <-ctx.Done():
-	case <-time.After(confirmationDelay):
+	if osproc.Sleep(ctx, confirmationDelay) == nil {
 		if second, err := client.Comparison(ctx, apiURL); err == nil && second.Error == "" {
 			return &second
 		}
@@ -60,10 +59,8 @@ func retryFailedLeaderComparisons(ctx context.Context, client *rest.Client, memb
 		m := &members[i]
 		wg.Go(func() {
 			for attempt := 0; attempt < maxAttempts && m.comparisonFailedUnexpectedly(leader); attempt++ {
-				select {
-				case <-ctx.Done():
+				if osproc.Sleep(ctx, time.Duration(attempt)*confirmationDelay) != nil {
 					return
-				case <-time.After(time.Duration(attempt) * confirmationDelay):
 				}
 				if again := fetchLeaderComparison(ctx, client, m.APIURL); again != nil && again.Error == "" {
 					m.Comparison = again

@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 )
 
@@ -25,10 +26,8 @@ func ProbeService(ctx context.Context, address string) (firstErr error) {
 				return nil
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, retryInterval) != nil {
 			return firstErr
-		case <-time.After(retryInterval):
 		}
 	}
 }

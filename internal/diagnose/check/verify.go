@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -63,10 +64,8 @@ func (m *Member) verifyData(ctx context.Context, client *rest.Client, q rest.Ver
 		if hasVerdict := result.Incomplete == "" || len(result.Damage) > 0; hasVerdict || time.Now().After(deadline) {
 			return result
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, verifyBackoff) != nil {
 			return result
-		case <-time.After(verifyBackoff):
 		}
 	}
 }
