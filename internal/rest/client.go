@@ -278,3 +278,16 @@ func (c *Client) get(ctx context.Context, apiURL, path, query string) (u, text s
 	}
 	return u, text, code, err
 }
+
+// getJSON is like [Client.get], but decodes the response whatever its HTTP status is. Patroni serves an unknown path as a health
+// check, so the caller must verify that the result has a field that identifies it. what names the result in an error, which
+// wraps a [*ResponseError] if the response cannot be decoded.
+func getJSON[T any](ctx context.Context, c *Client, apiURL, path, query, what string) (T, error) {
+	var result, none T
+	u, text, code, err := c.get(ctx, apiURL, path, query)
+	if err == nil && json.Unmarshal([]byte(text), &result) != nil {
+		return none, &api.Refusal{Err: &ResponseError{URL: u, Code: code, Text: text},
+			Text: fmt.Sprintf("rest: GET %s: cannot decode the response (HTTP status %d) as %s: %s", u, code, what, truncate(text))}
+	}
+	return result, err
+}

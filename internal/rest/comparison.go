@@ -2,9 +2,7 @@ package rest
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
@@ -26,16 +24,9 @@ func (a *API) getComparison(x *exchange) *textResponse {
 // Comparison makes a member compare itself with the leader. The error is errors.ErrUnsupported if the member cannot do
 // that, for example because it runs Patroni.
 func (c *Client) Comparison(ctx context.Context, apiURL string) (api.Comparison, error) {
-	var result api.Comparison
-	u, text, code, err := c.get(ctx, apiURL, api.ComparisonPath, "")
-	if err != nil {
-		return result, err
-	}
-	if err := json.Unmarshal([]byte(text), &result); err != nil {
-		return api.Comparison{}, fmt.Errorf("rest: GET %s: cannot decode the response (HTTP status %d) as a comparison with the leader: %s", u, code, truncate(text))
-	}
-	if result.Member == "" { // An unknown path is served as a health check.
+	result, err := getJSON[api.Comparison](ctx, c, apiURL, api.ComparisonPath, "", "a comparison with the leader")
+	if err == nil && result.Member == "" {
 		return api.Comparison{}, errors.ErrUnsupported
 	}
-	return result, nil
+	return result, err
 }

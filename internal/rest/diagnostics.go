@@ -3,9 +3,7 @@ package rest
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -176,17 +174,9 @@ func (c *Client) ObservedDiagnostics(ctx context.Context, apiURL string) (Diagno
 }
 
 func (c *Client) fetchDiagnostics(ctx context.Context, apiURL, query string) (Diagnostics, error) {
-	var d Diagnostics
-	u, text, code, err := c.get(ctx, apiURL, "/diagnostics", query)
-	if err != nil {
-		return d, err
-	}
-	if err := json.Unmarshal([]byte(text), &d); err != nil {
-		return Diagnostics{}, &api.Refusal{Err: &ResponseError{URL: u, Code: code, Text: text},
-			Text: fmt.Sprintf("rest: GET %s: cannot decode the response (HTTP status %d) as diagnostics: %s", u, code, truncate(text))}
-	}
-	if d.Member == "" { // an unknown path is served as a health check
+	d, err := getJSON[Diagnostics](ctx, c, apiURL, "/diagnostics", query, "diagnostics")
+	if err == nil && d.Member == "" {
 		return Diagnostics{}, ErrNoDiagnostics
 	}
-	return d, nil
+	return d, err
 }

@@ -2,7 +2,6 @@ package rest
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -88,16 +87,9 @@ func (c *Client) ReplicationProbes(ctx context.Context, apiURL string) (api.Prob
 }
 
 func (c *Client) fetchProbes(ctx context.Context, apiURL, query string) (api.Probes, error) {
-	var result api.Probes
-	u, text, code, err := c.get(ctx, apiURL, api.ProbesPath, query)
-	if err != nil {
-		return result, err
-	}
-	if err := json.Unmarshal([]byte(text), &result); err != nil {
-		return api.Probes{}, fmt.Errorf("rest: GET %s: cannot decode the response (HTTP status %d) as probe results: %s", u, code, truncate(text))
-	}
-	if result.Member == "" { // An unknown path is served as a health check.
+	result, err := getJSON[api.Probes](ctx, c, apiURL, api.ProbesPath, query, "probe results")
+	if err == nil && result.Member == "" {
 		return api.Probes{}, errors.ErrUnsupported
 	}
-	return result, nil
+	return result, err
 }
