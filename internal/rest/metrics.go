@@ -100,12 +100,7 @@ func formatFloat(v float64) string {
 	return strconv.FormatFloat(v, 'f', 6, 64)
 }
 
-func escapeLabelValue(s string) string {
-	if !strings.ContainsAny(s, "\\\"\n") {
-		return s
-	}
-	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(s)
-}
+var escapeLabelValue = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace
 
 // scalarMetric returns a metric with a single value.
 func scalarMetric(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {

@@ -45,9 +45,7 @@ func restoreEndpoints() []Endpoint {
 	}}
 }
 
-func cannotRestoreInPlace() *textResponse {
-	return &textResponse{http.StatusNotImplemented, "this member cannot restore in place; " + restoreRemedy}
-}
+var cannotRestoreInPlace = &textResponse{http.StatusNotImplemented, "this member cannot restore in place; " + restoreRemedy}
 
 func (a *API) getRestore(x *exchange) *textResponse {
 	s, err := ops.Read(x.req.Context(), a.node)
@@ -79,7 +77,7 @@ func (a *API) postRestore(x *exchange) *textResponse {
 	}
 	x.auditDetails = r
 	if a.services.InPlace == nil {
-		return cannotRestoreInPlace()
+		return cannotRestoreInPlace
 	}
 	x.suspendWriteDeadline()
 	plan, err := a.services.InPlace.Handle(x.req.Context(), r, x.describeCaller())
@@ -95,7 +93,7 @@ func (a *API) postRestore(x *exchange) *textResponse {
 
 func (a *API) deleteRestore(x *exchange) *textResponse {
 	if a.services.InPlace == nil {
-		return cannotRestoreInPlace()
+		return cannotRestoreInPlace
 	}
 	if rejection := a.authorizeProtected(x); rejection != nil {
 		return rejection

@@ -54,11 +54,7 @@ func findingCountSamples(r *Report, _ time.Time) (samples []Sample) {
 
 func memberUpSamples(r *Report, _ time.Time) (samples []Sample) {
 	for _, m := range r.Verdict.Members {
-		sample := Sample{Labels: []string{m.Name}}
-		if m.Responds {
-			sample.Value = 1
-		}
-		samples = append(samples, sample)
+		samples = append(samples, Sample{Labels: []string{m.Name}, Value: valueIf(m.Responds, 1)})
 	}
 	return samples
 }
