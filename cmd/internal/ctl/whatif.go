@@ -19,13 +19,17 @@ func (a *app) whatIfCommand() *cobra.Command {
 	var format string
 	c := a.newReadOnlyCommand("whatif", "Predict the new leader and the data loss if members fail",
 		func(ctx context.Context, s *session) error {
-			switch {
-			case len(lostSites) == 0:
-				return s.printFailureForecasts(ctx, lost, format)
-			case len(lost) > 0:
+			if len(lost) > 0 && len(lostSites) > 0 {
 				return usageError{errors.New("--lost and --lost-site cannot be combined")}
 			}
-			return s.printSiteLossForecasts(ctx, lostSites, format)
+			forecaster, err := s.forecaster(ctx)
+			if err != nil {
+				return err
+			}
+			if len(lostSites) > 0 {
+				return s.printSiteLossForecasts(forecaster, lostSites, format)
+			}
+			return s.printFailureForecasts(forecaster, lost, format)
 		})
 	c.Hidden = a.patronictlMode
 	c.Flags().StringArrayVar(&lost, "lost", nil,
@@ -44,30 +48,35 @@ func (s *session) forecaster(ctx context.Context) (*admin.Forecaster, error) {
 	return forecaster, err
 }
 
-func (s *session) printFailureForecasts(ctx context.Context, cases []string, format string) error {
-	forecaster, err := s.forecaster(ctx)
-	if err != nil {
-		return err
-	}
+func (s *session) printFailureForecasts(forecaster *admin.Forecaster, cases []string, format string) error {
 	if len(cases) == 0 {
 		cases = forecaster.Machines()
 	}
-	var forecasts []health.Forecast
+	return printForecasts(s.app, cases, format, forecaster.WhatIf, forecastTable, func(f health.Forecast) {
+		s.printForecast(f, describeDataLoss(f))
+	})
+}
+
+// printForecasts calls predict for each case, which is a comma-separated list of what is lost. It prints the forecasts with
+// printPretty in the pretty format, and otherwise as one table.
+func printForecasts[F any](a *app, cases []string, format string,
+	predict func(lost ...string) (F, error), toTable func(forecasts []F, format string) table, printPretty func(F)) error {
+	var forecasts []F
 	for _, lost := range cases {
-		f, err := forecaster.WhatIf(strings.Split(lost, ",")...)
+		f, err := predict(strings.Split(lost, ",")...)
 		if err != nil {
 			return err
 		}
 		forecasts = append(forecasts, f)
 	}
 	if format != "pretty" {
-		return forecastTable(forecasts, format).print(s.app.Out, format, "\t")
+		return toTable(forecasts, format).print(a.Out, format, "\t")
 	}
 	for i, f := range forecasts {
 		if i > 0 {
-			s.app.printLine("")
+			a.printLine("")
 		}
-		s.printForecast(f, describeDataLoss(f))
+		printPretty(f)
 	}
 	return nil
 }

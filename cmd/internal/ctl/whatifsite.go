@@ -1,40 +1,21 @@
 package ctl
 
 import (
-	"context"
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/health"
 )
 
 // printSiteLossForecasts prints a forecast for each case, which is a comma-separated list of sites.
-func (s *session) printSiteLossForecasts(ctx context.Context, cases []string, format string) error {
-	forecaster, err := s.forecaster(ctx)
-	if err != nil {
-		return err
-	}
-	var forecasts []health.SiteForecast
-	for _, lost := range cases {
-		f, err := forecaster.WhatIfSitesLost(strings.Split(lost, ",")...)
-		if err != nil {
-			return err
-		}
-		forecasts = append(forecasts, f)
-	}
-	if format != "pretty" {
-		return siteForecastTable(forecasts, format).print(s.app.Out, format, "\t")
-	}
-	for i, f := range forecasts {
-		if i > 0 {
-			s.app.printLine("")
-		}
+func (s *session) printSiteLossForecasts(forecaster *admin.Forecaster, cases []string, format string) error {
+	return printForecasts(s.app, cases, format, forecaster.WhatIfSitesLost, siteForecastTable, func(f health.SiteForecast) {
 		s.printForecast(f.Forecast, describeSiteDataLoss(f))
 		s.app.printLabeledLine("Lost site", strings.Join(f.Sites, ", "))
 		s.app.printLabeledLine("DCS majority", describeDCSMajority(f))
 		s.app.printLabeledLine("Prevention", f.Advice())
-	}
-	return nil
+	})
 }
 
 // siteForecastTable adds the columns for sites to forecastTable.
