@@ -70,15 +70,7 @@ func (m *machine) reviewEarlierJoin(ctx context.Context, o JoinOptions) error {
 }
 
 func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
-	client, err := join.Connect(ctx, o.Token)
-	if err != nil {
-		return err
-	}
-	self, err := m.joinCandidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness)
-	if err != nil {
-		return err
-	}
-	cl, err := client.Check(ctx, self)
+	client, self, cl, err := m.checkCandidate(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -134,6 +126,18 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 			return saveCredentials(dir, key, credentials, o.Witness)
 		},
 		func(e embedded.Config) error { return embedded.PrepareJoin(e, seeds) }, nil)
+}
+
+// checkCandidate connects to the cluster that issued the token, and asks whether it would admit this machine. It changes nothing.
+func (m *machine) checkCandidate(ctx context.Context, o JoinOptions) (client *join.Client, self join.Candidate, cl join.ClusterInfo, err error) {
+	if client, err = join.Connect(ctx, o.Token); err != nil {
+		return nil, self, cl, err
+	}
+	if self, err = m.joinCandidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness); err != nil {
+		return nil, self, cl, err
+	}
+	cl, err = client.Check(ctx, self)
+	return client, self, cl, err
 }
 
 // checkDataDir accepts an empty data directory, or one of the same cluster, which the agent rewinds if necessary.

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/embedded"
-	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
 )
 
@@ -37,23 +35,11 @@ func (m *machine) wasRemoved(ctx context.Context, c *config.Config, o JoinOption
 		ctx, cancel = context.WithTimeout(ctx, removalCheckTimeout)
 		defer cancel()
 	}
-	err = m.checkCandidate(ctx, o)
+	_, _, _, err = m.checkCandidate(ctx, o)
 	if err != nil && cannotStart {
 		return false, fmt.Errorf("%s was removed or has an expired certificate, and cannot join again: %w", c.Name, err)
 	}
 	return err == nil, nil
-}
-
-func (m *machine) checkCandidate(ctx context.Context, o JoinOptions) error {
-	client, err := join.Connect(ctx, o.Token)
-	if err != nil {
-		return err
-	}
-	self, err := m.joinCandidate(ctx, cmp.Or(o.Advertise, client.LocalHost), o.Witness)
-	if err == nil {
-		_, err = client.Check(ctx, self)
-	}
-	return err
 }
 
 // preserveRemovedMember moves the etcd data and the configuration file of a removed member aside, so that the machine can join
