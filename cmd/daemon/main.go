@@ -109,11 +109,7 @@ func (o Options) rootCommand(patronictl bool, in io.Reader, out, errOut io.Write
 	root.SetOut(out)
 	root.SetErr(errOut)
 	// SIGINT and SIGTERM cancel the command's context. The run command handles signals itself.
-	run := root.PersistentPreRun
-	root.PersistentPreRun = func(c *cobra.Command, args []string) {
-		if run != nil {
-			run(c, args)
-		}
+	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
 		if c.Name() != "run" {
 			ctx, _ := signal.NotifyContext(c.Context(), syscall.SIGINT,
 				syscall.SIGTERM) //nolint:govet // until the process ends
