@@ -105,6 +105,16 @@ func TestRestartConditions(t *testing.T) {
 	})
 }
 
+func TestFailedRestartNamesCause(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		r := b.replica()
+		r.fake.UpdateState(func(s *fakepg.FakeState) { s.StartFailure = "the key file has world access" })
+		require.ErrorContains(t, r.node.Restart(t.Context(), api.RestartRequest{}), "the key file has world access")
+		r.fake.UpdateState(func(s *fakepg.FakeState) { s.StartFailure = "" })
+		b.until("healthy", time.Minute, b.healthy)
+	})
+}
+
 // A primary that does not restart in time is fenced as soon as another member is eligible, as with any start.
 func TestRestartTakesTooLong(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {

@@ -186,7 +186,7 @@ func (n *Node) startStoppedServerInPause() error {
 func (n *Node) persistRestartDue() error {
 	err := n.lineage.MarkRestartDue()
 	if err != nil {
-		n.requests.completeRestart(&api.Refusal{Text: msgRestartFailed, Err: api.ErrFailed})
+		n.requests.completeRestart(&api.Refusal{Text: msgRestartFailed + ": " + err.Error(), Err: api.ErrFailed})
 	}
 	return err
 }
@@ -214,7 +214,7 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 			case errors.Is(err, errStillStarting):
 				err = &api.Refusal{Text: msgStillStarting, Err: api.ErrOutcomeUnknown}
 			case err != nil:
-				err = &api.Refusal{Text: msgRestartFailed, Err: api.ErrFailed}
+				err = &api.Refusal{Text: msgRestartFailed + ": " + err.Error(), Err: api.ErrFailed}
 			}
 			n.requests.completeRestart(err)
 		}

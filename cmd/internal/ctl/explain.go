@@ -81,6 +81,9 @@ func (s *session) printExplanation(ctx context.Context, o overview.Overview, nam
 	if o.Verdict != nil {
 		s.adaptFindings(o.Verdict.Findings)
 	}
+	for i := range o.Outages {
+		o.Outages[i].Advice = s.adaptAdvice(o.Outages[i].Advice)
+	}
 	a.printOverviewVerdict(whole, how.verbose)
 	s.printOtherProblems(ctx, whole)
 	a.printHeading("Cluster " + o.Scope)

@@ -45,6 +45,8 @@ func TestAdviceOnKubernetes(t *testing.T) {
 	s.adaptFindings(findings)
 	require.Equal(t, "demo-1", findings[0].Member)
 	require.Contains(t, findings[0].Remedy, "Pod")
+	require.Equal(t, "The leader's agent was stopped.",
+		s.adaptAdvice("The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."))
 	refusal := errors.New("restore its access to the DCS or stop it")
 	require.ErrorIs(t, s.adaptError(refusal), refusal)
 	require.ErrorContains(t, s.adaptError(refusal), "Pod")

@@ -181,7 +181,7 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
 			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
 	}
-	a.Problems.Set(problemcode.ArchiveGap, cause, "take a new base backup of the primary with pgBackRest, WAL-G or "+
+	a.Problems.Set(problemcode.ArchiveGap, cause, "back up the primary with `pgregent backup run`, pgBackRest, WAL-G or "+
 		"`pg_basebackup --label=backup`, which is noticed within five minutes; after any other backup, acknowledge archive_gap")
 }
 

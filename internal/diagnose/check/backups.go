@@ -240,7 +240,7 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 // operator to do, and they are only noted.
 func (e *evaluation) checkDefects(s backup.Status) {
 	var current, superseded []string
-	remedy := "find out what damaged the repository, then run `pgregent backup run --full`"
+	remedy := "find out what damaged the repository or overrode archive_command, then run `pgregent backup run --full`"
 	for _, d := range s.Defects {
 		if d.Superseded {
 			superseded = append(superseded, d.Detail)

@@ -197,7 +197,7 @@ func (e *evaluation) checkMissingMembers() {
 func (e *evaluation) checkDCSVoters() {
 	voters := forecast.EmbeddedDCSVoters(e.Snapshot)
 	for _, name := range voters.Unreachable {
-		remedy := "start the machine and its agent; if it is gone or has lost its disk, run `pgregent member remove " + name + "`"
+		remedy := "start the machine and its agent; if it or its disk is lost, run `pgregent member remove " + name + "`, which needs a quorum"
 		if !e.isDown(name) {
 			remedy = "its agent is running, so check its etcd.log and the network to its etcd ports; " +
 				"if pgregent-etcd hangs, send it SIGKILL, and the agent restarts it"

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
 	"github.com/pgregent/pgregent/internal/format/humanize"
@@ -227,12 +228,12 @@ func (e *evaluation) checkPendingRestart(m Member) {
 	e.addFinding(problemcode.RestartPending, m.Name, cause, remedy+", or revert the change")
 }
 
-// restartRemedy says how to apply pending changes. A rolling restart is refused while a member is down or does not stream,
-// which may be what the change is meant to repair.
+// restartRemedy says how to apply pending changes. A rolling restart is refused during a pause, and while a member is down
+// or does not stream, which may be what the change is meant to repair.
 func (e *evaluation) restartRemedy() string {
 	leader := e.clusterState.Leader.Name
 	var standbys []string
-	canRoll := true
+	canRoll := !e.clusterState.Config.Pause
 	for _, m := range e.Members {
 		if m.Name == leader {
 			continue
@@ -243,16 +244,20 @@ func (e *evaluation) restartRemedy() string {
 		isDisconnected := e.shouldStream(m) && m.Status.ReplicationState != cluster.ReplicationStreaming
 		canRoll = canRoll && m.Err == nil && !isDisconnected
 	}
-	if canRoll || leader == "" {
-		return "run `pgregent restart " + e.Cluster + " --rolling --pending`"
-	}
 	var commands []string
 	for _, name := range append(standbys, leader) {
 		if key, _ := e.clusterState.Member(name); key.PendingRestart || key.NewBinaries.Pending() {
 			commands = append(commands, "`pgregent restart "+e.Cluster+" "+name+" --force`")
 		}
 	}
-	return "run " + strings.Join(commands, ", then ") + "; a rolling restart needs every member to be streaming"
+	if !canRoll && leader != "" && len(commands) > 0 {
+		return "run " + strings.Join(commands, ", then ") + "; a rolling restart needs every member to be streaming, and no pause"
+	}
+	plan := planned.PlanRollingRestart(e.clusterState, cluster.RollingRestart{IfPending: true})
+	if impact := planned.DescribeSyncStandbyImpact(e.clusterState, plan); impact != "" {
+		return "run `pgregent restart " + e.Cluster + " --rolling --pending --allow-degraded` (" + impact + ")"
+	}
+	return "run `pgregent restart " + e.Cluster + " --rolling --pending`"
 }
 
 func (e *evaluation) checkRollingRestart() {

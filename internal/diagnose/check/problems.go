@@ -3,6 +3,7 @@ package check
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
@@ -31,6 +32,10 @@ func (e *evaluation) checkReportedProblems(m Member) {
 		}
 		if p.Code == problemcode.ReplayBlocked {
 			p.Cause, remedy = m.withReplayBlockers(p.Cause, remedy)
+		}
+		isRejected := strings.Contains(problem.Find(e.problemsOf(m), problemcode.SettingsRejected).Cause, " "+p.Subject+" (")
+		if isRejected && (p.Code == problemcode.SettingDiffers || p.Code == problemcode.WorseThanLeader) {
+			remedy = "resolve the problem settings_rejected first"
 		}
 		severity := severityOf(p.Code)
 		turnsClientsAway := p.Code == problemcode.NewSessionsFail || p.Code == problemcode.NewSessionsBlocked

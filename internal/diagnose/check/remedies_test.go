@@ -1,6 +1,8 @@
 package check
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -40,4 +42,43 @@ func TestStoppedServerDoesNotSuggestReinit(t *testing.T) {
 	f := healthy()
 	f.pg2.Status.Pgregent.ProblemDetails = []problem.Problem{{Code: problemcode.PostgresNotRunning, Cause: "Address already in use"}}
 	require.NotContains(t, f.remedy(t, problemcode.PostgresNotRunning), "reinit")
+}
+
+// A rolling restart is refused during a pause, and without --allow-degraded if there is only one synchronous standby.
+func TestRestartRemedyIsNotRefused(t *testing.T) {
+	remedyAfter := func(change func(*fixture)) string {
+		f := healthy()
+		f.addToKey("pg2", `"pending_restart":true`)
+		change(f)
+		return f.remedy(t, problemcode.RestartPending)
+	}
+	require.Contains(t, remedyAfter(func(f *fixture) { f.synchronous("") }), "--rolling --pending`")
+	require.Contains(t, remedyAfter(func(f *fixture) { f.synchronous(""); f.shrink(2) }), "--rolling --pending --allow-degraded`")
+	require.Contains(t, remedyAfter(func(f *fixture) { f.configure(`,"pause":true`) }), "`pgregent restart demo pg2 --force`")
+}
+
+// The members' configurations are already the same if a value differs only because one member has rejected it.
+func TestRemedyForDifferenceFromRejectedSetting(t *testing.T) {
+	f := healthy()
+	f.pg2.Status.Pgregent.ProblemDetails = []problem.Problem{
+		{Code: problemcode.SettingsRejected, Cause: "not applied: shared_preload_libraries (no such file)"},
+		{Code: problemcode.WorseThanLeader, Subject: "shared_preload_libraries", Cause: "it differs", Remedy: "edit the files"},
+		{Code: problemcode.SettingDiffers, Subject: "work_mem", Cause: "it differs too", Remedy: "edit the files"},
+	}
+	require.Contains(t, f.remedy(t, problemcode.WorseThanLeader), string(problemcode.SettingsRejected))
+	require.Equal(t, "edit the files", f.remedy(t, problemcode.SettingDiffers))
+}
+
+func TestRemedyForDiagnosticsTimeout(t *testing.T) {
+	f := healthy()
+	f.pg2.DiagnosticsErr = fmt.Errorf("rest: %w", context.DeadlineExceeded)
+	require.NotContains(t, f.remedy(t, problemcode.DiagnosticsUnavailable), "ctl.authentication")
+}
+
+func TestCriticalHeadlineIsQualified(t *testing.T) {
+	f := healthy()
+	report(f.pg2, problemcode.DataDamaged)
+	result := f.evaluate()
+	require.Equal(t, Critical, result.Verdict)
+	require.Contains(t, result.Writes, "can write to pg1, but")
 }

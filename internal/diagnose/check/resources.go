@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -25,14 +26,17 @@ func (e *evaluation) checkDiagnostics(m Member) {
 			"upgrade the member")
 		return
 	case m.DiagnosticsErr != nil:
+		remedy := "give ctl.authentication a user with the role read"
+		if errors.As(m.DiagnosticsErr, new(net.Error)) { // This includes an expired context.
+			remedy = "check the load of the machine and the network, and run `pgregent check --timeout 30s`"
+		}
 		e.addFinding(problemcode.DiagnosticsUnavailable, m.Name,
-			fmt.Sprintf("its slots, archiving, disks and certificates were not checked: %v", m.DiagnosticsErr),
-			"give ctl.authentication a user with the role read; after a timeout, raise --timeout")
+			fmt.Sprintf("its slots, archiving, disks and certificates were not checked: %v", m.DiagnosticsErr), remedy)
 		return
 	case m.Diagnostics.InspectionError != "":
 		e.addFindingAs(Warning, problemcode.DiagnosticsUnavailable, m.Name,
 			"its archiving, extensions and collations were not checked: "+m.Diagnostics.InspectionError,
-			"check that PostgreSQL accepts another superuser connection and is not overloaded")
+			"run `pgregent check` again; if this remains, close idle sessions or reduce the load on PostgreSQL")
 	}
 	e.checkSlots(m)
 	e.checkSlotLimit(m)
@@ -199,7 +203,7 @@ func (e *evaluation) checkDisks(m Member) {
 }
 
 func (e *evaluation) checkCertificates(m Member) {
-	const remedy = "renew the certificate, then run `pgregent reload`"
+	const remedy = "renew the certificate, then run `pgregent reload`; the agent renews the one in pki.dir itself, and logs why that fails"
 	for _, setting := range slices.Sorted(maps.Keys(m.Diagnostics.CertificateExpiry)) {
 		expiry := m.Diagnostics.CertificateExpiry[setting]
 		date := expiry.UTC().Format("2006-01-02 15:04 MST")

@@ -43,10 +43,12 @@ func (e *evaluation) describeWrites() string {
 		return "applications may be unable to connect to the primary, " + name
 	case has(problemcode.DefaultReadOnly, problemcode.DatabaseReadOnly):
 		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
-	case e.hasFinding(problemcode.FailoverImpossible):
+	case e.hasFinding(problemcode.FailoverImpossible), e.isDCSOutage():
 		return "applications can write to " + name + ", but no member could take over if it failed"
 	case slices.ContainsFunc(leader.Probes.Results, feature.ProbeResult.IsLoginTimeout):
 		return "it is unknown whether applications can write, because a login to " + name + " has timed out"
+	case slices.ContainsFunc(e.findings, func(f Finding) bool { return f.Severity == Critical }):
+		return "applications can write to " + name + ", but the cluster has a critical problem"
 	}
 	return "applications can write to " + name
 }

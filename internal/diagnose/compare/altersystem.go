@@ -23,7 +23,7 @@ func AlterSystemConflicts(m Member) (found []problem.Problem) {
 		if !s.Conflict {
 			continue
 		}
-		cause := "ALTER SYSTEM overrides the value of " + name + " in postgresql.parameters"
+		cause := "ALTER SYSTEM overrides the value of " + name + " that pgregent has configured"
 		remedy := alterSystemResetRemedy(m.Name, name)
 		if s.Source == feature.SettingFromCommandLine {
 			cause = "ALTER SYSTEM has no effect on " + name + ", which only pgregent's configuration can change"

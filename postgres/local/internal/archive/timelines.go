@@ -203,8 +203,8 @@ func (a *Archiver) findForeignTimelines(ctx context.Context, st postgres.Status)
 			Code: problemcode.StrayTimeline,
 			Cause: fmt.Sprintf("the WAL archive has timeline %d, which is not part of the cluster's history; the members "+
 				"ignore it, but a restore to the latest timeline would follow it", next),
-			Remedy: "turn archiving off on the server that wrote it, such as a test restore, and run `pgregent switchover` " +
-				"to move the cluster to a later timeline",
+			Remedy: "unless a standby was promoted by hand, turn archiving off on the server that wrote it, such as a test " +
+				"restore; then run `pgregent switchover` to move the cluster to a later timeline",
 		})
 	}
 	return found

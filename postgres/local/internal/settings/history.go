@@ -169,6 +169,9 @@ func (m *Manager) remedyFor(c *configureCall, item string) string {
 	if item == itemBase || m.isManuallyEdited(c, item) {
 		return fmt.Sprintf("correct %s on %s, then run %s", m.itemDisplayName(item), m.cfg.Name, reload)
 	}
+	if strings.HasSuffix(item, "_preload_libraries") {
+		return "install the library on " + m.cfg.Name + " and run `pgregent reload --force`, or correct " + item + " where it is set"
+	}
 	return ""
 }
 
