@@ -26,6 +26,12 @@ const (
 	appPassword = "secret"
 )
 
+// createApp creates the application's account and its table.
+var createApp = fmt.Sprintf(`CREATE USER %[1]s PASSWORD '%[2]s';
+	CREATE SCHEMA AUTHORIZATION %[1]s;
+	CREATE TABLE %[1]s.commits (at timestamptz DEFAULT now());
+	ALTER TABLE %[1]s.commits OWNER TO %[1]s`, appUser, appPassword)
+
 // cluster is a cluster that init has created. The benchmark's own network namespace is the application's machine: it runs
 // the clients, the proxy and HAProxy.
 type cluster struct {
@@ -51,10 +57,7 @@ func newCluster(b *testing.B, machines []*rig.Namespace, programDir string, opti
 		m.AwaitReady()
 	}
 	c.AwaitHealthy()
-	c.Exec(fmt.Sprintf(`CREATE USER %[1]s PASSWORD '%[2]s';
-		CREATE SCHEMA AUTHORIZATION %[1]s;
-		CREATE TABLE %[1]s.commits (at timestamptz DEFAULT now());
-		ALTER TABLE %[1]s.commits OWNER TO %[1]s`, appUser, appPassword))
+	c.Exec(createApp)
 	return c
 }
 
@@ -75,13 +78,17 @@ func (c *cluster) startProxy() route {
 
 // startHAProxy starts HAProxy with the configuration that the cluster's build generates.
 func (c *cluster) startHAProxy() route {
+	port := postgrestest.FreePort(c.b)
+	config := c.Members[0].Run("config", "haproxy", "--primary", loopback(port), "--replicas", "")
+	return c.startRoute("HAProxy", port, haproxyCommand(c.writeFile("haproxy.cfg", config)))
+}
+
+func haproxyCommand(configFile string) *exec.Cmd {
 	program, err := exec.LookPath("haproxy")
 	if err != nil {
 		program = "/usr/sbin/haproxy" // not always in PATH
 	}
-	port := postgrestest.FreePort(c.b)
-	config := c.Members[0].Run("config", "haproxy", "--primary", loopback(port), "--replicas", "")
-	return c.startRoute("HAProxy", port, exec.Command(program, "-db", "-f", c.writeFile("haproxy.cfg", config)))
+	return exec.Command(program, "-db", "-f", configFile)
 }
 
 // startRoute starts a forwarder and waits until a client can commit through it.

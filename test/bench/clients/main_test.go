@@ -39,6 +39,8 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "these benchmarks create network namespaces; run them as root")
 		os.Exit(2)
 	}
-	_ = os.Setenv("CGO_ENABLED", "0") // Build the programs like a release. With cgo, they cannot set their timer slack.
+	// Build the programs like a release. With cgo, they cannot set their timer slack. Without the tag, they use more memory.
+	_ = os.Setenv("CGO_ENABLED", "0")
+	_ = os.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -tags=grpcnotrace")
 	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return rig.MainWithMachines(m) }))
 }

@@ -113,15 +113,13 @@ func (c *pooledClient) run(ctx context.Context) error {
 	for ; ctx.Err() == nil; rig.Sleep(ctx, commitInterval) {
 		// Canceling a transaction would make PgBouncer close its server connection.
 		attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), initrig.Timeout)
-		err := pgx.BeginFunc(attempt, c.conn, func(tx pgx.Tx) error {
-			_, err := tx.Exec(attempt, insert)
-			return err
-		})
+		var at time.Time
+		err := pgx.BeginFunc(attempt, c.conn, func(tx pgx.Tx) error { return tx.QueryRow(attempt, insertReturning).Scan(&at) })
 		cancel()
 		if err != nil {
 			return err
 		}
-		c.recordCommit()
+		c.recordRow(at)
 	}
 	return nil
 }

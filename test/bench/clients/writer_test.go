@@ -19,6 +19,18 @@ type writer struct {
 
 	mu      sync.Mutex
 	commits []time.Time
+	rows    []time.Time // the value of commits.at in each acknowledged row, if the client reads it
+}
+
+// insertReturning is like insert, and returns the value that identifies the row.
+const insertReturning = insert + " RETURNING at"
+
+// recordRow is like recordCommit for a client that runs insertReturning.
+func (w *writer) recordRow(at time.Time) {
+	w.recordCommit()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.rows = append(w.rows, at)
 }
 
 func (w *writer) recordCommit() {
@@ -74,14 +86,17 @@ func (c *cluster) startServerWriter() *writer {
 	var sessions sync.WaitGroup
 	c.b.Cleanup(sessions.Wait)
 	for _, m := range c.Members {
-		sessions.Go(func() {
-			for ctx.Err() == nil {
-				w.commitWhilePrimary(ctx, c.connInfo(m.Host, m.PGPort)+" connect_timeout=2")
-				rig.Sleep(ctx, commitInterval)
-			}
-		})
+		sessions.Go(func() { w.runOnServer(ctx, c.connInfo(m.Host, m.PGPort)) })
 	}
 	return w
+}
+
+// runOnServer keeps a session open on one server until ctx is done, and commits whenever that server is the primary.
+func (w *writer) runOnServer(ctx context.Context, connInfo string) {
+	for ctx.Err() == nil {
+		w.commitWhilePrimary(ctx, connInfo+" connect_timeout=2")
+		rig.Sleep(ctx, commitInterval)
+	}
 }
 
 // commitWhilePrimary runs one session, until its first error.
@@ -97,8 +112,9 @@ func (w *writer) commitWhilePrimary(ctx context.Context, connInfo string) {
 			err = conn.QueryRow(attempt, "SELECT pg_is_in_recovery()").Scan(&standby)
 		}
 		if err == nil && !standby {
-			if _, err = conn.Exec(attempt, insert); err == nil {
-				w.recordCommit()
+			var at time.Time
+			if err = conn.QueryRow(attempt, insertReturning).Scan(&at); err == nil {
+				w.recordRow(at)
 			}
 		}
 		cancel()
