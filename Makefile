@@ -107,8 +107,8 @@ bench-empty: bench-build ## benchmark an empty database, phase by phase
 	@eval "$$(.ci/env)"; bin/pgregent-bench -empty $(BENCH)
 
 .PHONY: bench-clients
-bench-clients: ## as root, compare pgregent proxy with HAProxy: recovery of real drivers, throughput and memory
-	@.ci/deps drivers
+bench-clients: ## as root, compare the default cluster with Patroni, and pgregent proxy with HAProxy
+	@.ci/deps all
 	@eval "$$(.ci/env)"; PGREGENT_REQUIRE=1 go test ./test/bench/clients -v -timeout 0 -benchtime 1x -bench . $(BENCH)
 
 .PHONY: bench-rest

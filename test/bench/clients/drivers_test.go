@@ -43,7 +43,7 @@ type driver struct {
 
 func (c *cluster) libpqDriver() driver {
 	includeDir, err := exec.Command("pg_config", "--includedir").Output()
-	require.NoError(c.b, err, "pg_config; run .ci/deps drivers")
+	require.NoError(c.b, err, "pg_config; run .ci/deps all")
 	program := filepath.Join(c.RootDir, "libpq-client")
 	out, err := exec.Command("gcc", "-I", strings.TrimSpace(string(includeDir)), "-o", program,
 		c.writeFile("libpq.c", libpqSource), "-lpq").CombinedOutput()
@@ -53,7 +53,7 @@ func (c *cluster) libpqDriver() driver {
 
 func (c *cluster) allDrivers() []driver {
 	classPath, nodePath := os.Getenv("PGREGENT_JDBC"), os.Getenv("PGREGENT_NODE_POSTGRES")
-	require.True(c.b, classPath != "" && nodePath != "", `drivers are missing; run .ci/deps drivers and eval "$(.ci/env)"`)
+	require.True(c.b, classPath != "" && nodePath != "", `drivers are missing; run .ci/deps all and eval "$(.ci/env)"`)
 	self, err := os.Executable()
 	require.NoError(c.b, err)
 	return []driver{

@@ -77,7 +77,7 @@ var tableRows = [rowCount]struct{ title, format, unit string }{
 //     longer network interruptions without a failover.
 func BenchmarkPatroni(b *testing.B) {
 	pgBouncer := os.Getenv("PGREGENT_PGBOUNCER")
-	require.NotEmpty(b, pgBouncer, `PgBouncer is missing; run .ci/deps drivers and eval "$(.ci/env)"`)
+	require.NotEmpty(b, pgBouncer, `PgBouncer is missing; run .ci/deps all and eval "$(.ci/env)"`)
 	machines := rig.NewSwitch(b, 9)
 	initCluster := newCluster(b, machines[:3], "")
 	settled := time.Now().Add(idleSettleTime)

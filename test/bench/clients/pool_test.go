@@ -26,7 +26,7 @@ func BenchmarkPooledSwitchover(b *testing.B) {
 		b.Skip("-baseline is not set")
 	}
 	pgBouncer := os.Getenv("PGREGENT_PGBOUNCER")
-	require.NotEmpty(b, pgBouncer, `PgBouncer is missing; run .ci/deps drivers and eval "$(.ci/env)"`)
+	require.NotEmpty(b, pgBouncer, `PgBouncer is missing; run .ci/deps all and eval "$(.ci/env)"`)
 	machines := rig.NewSwitch(b, 6)
 	current := newCluster(b, machines[:3], "").startPool(pgBouncer)
 	baseline := newCluster(b, machines[3:], *baselineDir).startConfiguredPgBouncer(pgBouncer)
