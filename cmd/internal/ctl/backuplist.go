@@ -81,7 +81,8 @@ func (a *app) printBackupSummary(s backup.Status, now time.Time) {
 	for _, r := range s.Ranges {
 		a.printLabeledLine("Restorable", describeRange(r, s.Ranges[len(s.Ranges)-1]))
 	}
-	if s.Unconfirmed {
+	isUnknown := s.Unconfirmed || s.Fault == backup.FaultEmptied // Only the leader's mount may be missing.
+	if isUnknown {
 		a.printLabeledLine("Unconfirmed", "nothing is known to be restorable until the repository can be read")
 	} else if len(s.Ranges) == 0 {
 		a.printLabeledLine("Restorable", "nothing")
@@ -90,7 +91,7 @@ func (a *app) printBackupSummary(s backup.Status, now time.Time) {
 		a.printLabeledLine("Archive", "last written "+ago(s.ArchivedAt))
 	}
 	switch test := s.LastTest; {
-	case s.Unconfirmed:
+	case isUnknown:
 	case test == nil:
 		a.printLabeledLine("Restore test", "none yet")
 	case len(test.Failures) > 0:

@@ -105,8 +105,11 @@ func (e *evaluation) checkRepositoryAccess(s backup.Status) (isKnown bool) {
 	detail := printable(s.RepositoryError)
 	switch {
 	case s.Fault == backup.FaultEmptied:
-		e.addFinding(problemcode.RepositoryEmptied, "", "the backup repository is empty, so nothing can be restored or archived",
-			"if its file system is not mounted, mount it; otherwise run `pgregent backup enable` to create it again and take a backup")
+		leader := e.clusterState.Leader.Name
+		e.addFinding(problemcode.RepositoryEmptied, "", "the leader, "+leader+", finds the backup repository empty, so nothing is "+
+			"archived; if its files were deleted, nothing can be restored either",
+			"if its file system is not mounted on "+leader+", mount it there; otherwise run `pgregent backup enable` to create it "+
+				"again and take a backup")
 		return false
 	case s.Fault == backup.FaultDamaged:
 		e.addFinding(problemcode.RepositoryDamaged, "", "the backup repository is damaged, so nothing can be restored: "+detail,

@@ -14,7 +14,7 @@ import (
 // describeBackups summarizes the state of the backups for check, list and the status page.
 func describeBackups(s backup.Status, now time.Time) *health.Backups {
 	const unknown, none = "unknown", "none"
-	if s.ObservedAt.IsZero() {
+	if s.ObservedAt.IsZero() || s.Fault == backup.FaultEmptied { // Only the leader's mount may be missing.
 		return &health.Backups{Repository: printable(s.Repository), Restorable: "the restorable range is unknown",
 			LastBackup: unknown, LastArchived: unknown, LastTest: unknown}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
+	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -192,4 +193,23 @@ func TestMembersWithoutDataHaveNoLeader(t *testing.T) {
 	require.Empty(t, result.Leader)
 	require.Equal(t, problemcode.NoLeader, result.Findings[0].Code, result.Text())
 	require.Contains(t, result.Findings[0].Remedy, "repair.md")
+}
+
+// A member whose REST API a firewall blocks still votes in the DCS.
+func TestForecastStatesThatUnreachableMemberCountsAsDown(t *testing.T) {
+	f := healthy()
+	f.keys["dcs_voters"] = `{"voters":["pg1","pg2","pg3"]}`
+	fail(f.pg3, errRefused)
+	failover := f.evaluate().Failover
+	require.False(t, failover.Possible)
+	require.Len(t, failover.Assumptions, 1)
+	require.Contains(t, failover.Assumptions[0], "pg3")
+}
+
+func TestRepositoryThatOnlyTheLeaderMayLack(t *testing.T) {
+	f := healthy()
+	*f.backedUp() = backup.Status{Repository: "/backups", ObservedAt: f.At, Fault: backup.FaultEmptied}
+	result := f.evaluate()
+	require.Contains(t, result.Findings[0].Remedy, "pg1")
+	require.Equal(t, "unknown", result.Backups.LastBackup)
 }

@@ -77,8 +77,9 @@ func (c *comparison) checkHBA() {
 	equivalent := slices.ContainsFunc(c.standby.HBA, func(digest string) bool { return slices.Contains(c.leader.HBA, digest) })
 	if known && !equivalent {
 		c.add(problemcode.HBADiffers, "", "the client rules in pg_hba.conf or pg_ident.conf differ from those on "+c.leader.Name+
-			", so a failover can change who may log in", c.matchConfigFilesRemedy("postgresql.pg_hba and pg_ident")+
-			"; or remove them from the files and use `pgregent edit-config --protected`")
+			", so a failover can change who may log in", "set the rules with `pgregent edit-config --protected`, which overwrites manual "+
+			"edits of those files, and remove postgresql.pg_hba and pg_ident from any member's configuration file; or "+
+			c.matchConfigFilesRemedy("them"))
 	}
 }
 

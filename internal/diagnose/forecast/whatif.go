@@ -100,9 +100,13 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 
 // assumptions returns health.Forecast.Assumptions for a simulation that has run.
 func (w *simulation) assumptions() (all []string) {
-	for _, a := range w.statuses { // In failsafe mode, a leader outlives its keys.
-		if _, hasKey := w.beforeFailure.Member(a.Member); !hasKey && acceptsWrites(a) && !slices.Contains(w.failedMembers, a.Member) {
+	for _, a := range w.statuses {
+		switch _, hasKey := w.beforeFailure.Member(a.Member); {
+		case slices.Contains(w.failedMembers, a.Member):
+		case !hasKey && acceptsWrites(a): // In failsafe mode, a leader outlives its keys.
 			all = append(all, a.Member+", which accepts writes but has no key in the DCS, stops")
+		case hasKey && a.Err != nil: // A firewall may block only its REST API.
+			all = append(all, a.Member+", which does not respond but has a key in the DCS, is down")
 		}
 	}
 	next, leader := w.winner, w.beforeFailure.Leader.Name

@@ -348,7 +348,7 @@ func (m *Manager) Probe(ctx context.Context, q api.RepositoryProbe) error {
 	switch {
 	case errors.Is(err, backup.ErrNotFound):
 		return refuse("the repository is not shared: the member does not see a file that the leader has written to %s; "+
-			"mount the same file system there on all members, or use object storage", redact.URLs(q.URL))
+			"mount the same file system there on the leader and all other members, or use object storage", redact.URLs(q.URL))
 	case err != nil:
 		return refuse("cannot read the repository: %v", err)
 	}

@@ -11,7 +11,8 @@ import (
 // errEmptied is the error for a repository that the cluster has used, and that has no backups or archive any more. A file system
 // that is not mounted looks the same, and backups on the local disk below it would be lost with the machine. So only an operator
 // has the repository created again.
-var errEmptied = errors.New("the repository is empty; check that it is mounted, or run `pgregent backup enable` to create it again")
+var errEmptied = errors.New("the leader finds the repository empty; check that it is mounted there, or run `pgregent backup enable` " +
+	"to create it again")
 
 // errNotWritable marks a failure to write to a repository that could be read.
 var errNotWritable = errors.New("cannot write to the repository")
