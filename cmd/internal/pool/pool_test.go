@@ -211,7 +211,7 @@ func TestPool(t *testing.T) {
 			"cutover": testCutover, "endless cutover": testEndlessCutover, "logins": testLogins, "certificates": testCertificates,
 			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing, "failed handshake": testFailedHandshake,
 			"no password file": testNoPasswordFile, "late drain": testLateDrain, "stop while draining": testStopWhileDraining,
-			"changed password": testChangedPassword,
+			"changed password": testChangedPassword, "session lifetime": testSessionLifetime,
 		} {
 			t.Run(variable+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -221,6 +221,19 @@ func TestPool(t *testing.T) {
 				test(t, newConfig(t, os.Getenv(variable), port, ca))
 			})
 		}
+	}
+}
+
+// testSessionLifetime checks that a server session in constant use is replaced, because only a new one gets the settings of
+// ALTER ROLE and ALTER DATABASE.
+func testSessionLifetime(t *testing.T, c Config) {
+	conn := start(t, c).mustConnect()
+	sessions := map[int]bool{}
+	for deadline := time.Now().Add(2 * time.Minute); len(sessions) < 2; time.Sleep(100 * time.Millisecond) { // This paces the load.
+		require.True(t, time.Now().Before(deadline), "the session is still in use")
+		var pid int
+		require.NoError(t, conn.QueryRow(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
+		sessions[pid] = true
 	}
 }
 
