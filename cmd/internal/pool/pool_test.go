@@ -212,6 +212,7 @@ func TestPool(t *testing.T) {
 			"crash": testCrash, "cutover while growing": testCutoverWhileGrowing, "failed handshake": testFailedHandshake,
 			"no password file": testNoPasswordFile, "late drain": testLateDrain, "stop while draining": testStopWhileDraining,
 			"changed password": testChangedPassword, "session lifetime": testSessionLifetime,
+			"reload during a login": testReloadDuringLogin,
 		} {
 			t.Run(variable+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -229,12 +230,43 @@ func TestPool(t *testing.T) {
 func testSessionLifetime(t *testing.T, c Config) {
 	conn := start(t, c).mustConnect()
 	sessions := map[int]bool{}
-	for deadline := time.Now().Add(2 * time.Minute); len(sessions) < 2; time.Sleep(100 * time.Millisecond) { // This paces the load.
+	for deadline := time.Now().Add(2 * time.Minute); len(sessions) < 2; {
+		_ = osproc.Sleep(t.Context(), 100*time.Millisecond) // This paces the load.
 		require.True(t, time.Now().Before(deadline), "the session is still in use")
 		var pid int
 		require.NoError(t, conn.QueryRow(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
 		sessions[pid] = true
 	}
+}
+
+// testReloadDuringLogin checks that a reload does not abort a server login, after which PgBouncer would reject clients.
+func testReloadDuringLogin(t *testing.T, c Config) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer func() { _ = listener.Close() }()
+	server := fmt.Sprintf("127.0.0.1:%d", c.ServerPort)
+	c.ServerPort = listener.Addr().(*net.TCPAddr).Port
+	b := start(t, c)
+	done := make(chan error, 1)
+	go func() { _, err := b.connect(password, patience); done <- err }()
+	login, err := listener.Accept()
+	require.NoError(t, err)
+	defer func() { _ = login.Close() }()
+	require.NoError(t, listener.Close()) // No other login can succeed.
+
+	console, err := bouncer.Open(t.Context(), b.process().console, patience)
+	require.NoError(t, err)
+	defer console.Close()
+	reloaded := make(chan error, 1)
+	go func() { reloaded <- console.Reload() }()
+	_ = osproc.Sleep(t.Context(), 100*time.Millisecond) // A reload that does not wait happens in this time.
+	upstream, err := net.Dial("tcp", server)
+	require.NoError(t, err)
+	defer func() { _ = upstream.Close() }()
+	go func() { _, _ = io.Copy(upstream, login) }()
+	go func() { _, _ = io.Copy(login, upstream) }()
+	require.NoError(t, <-done)
+	require.NoError(t, <-reloaded)
 }
 
 func testCutover(t *testing.T, c Config) {

@@ -171,7 +171,7 @@ func (p *process) keepFilesCurrent(ctx context.Context) {
 	for osproc.Sleep(ctx, refreshInterval) == nil {
 		changed, err := p.writeFiles()
 		if needsReload = needsReload || changed; needsReload && err == nil {
-			err = p.exec(ctx, "RELOAD")
+			err = p.command(ctx, (*bouncer.Console).Reload)
 			if needsReload = err != nil; !needsReload {
 				p.Log.Info("updated the pool's logins and CA certificates")
 			}

@@ -119,7 +119,8 @@ func (p *process) run(ctx context.Context) error {
 			lastProblem = message
 			attributes := []any{"message", message}
 			if strings.Contains(message, "password authentication failed for user") {
-				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users")
+				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users; "+
+					"if it has that, the password has expired, which only PostgreSQL's log says")
 			}
 			limit.Do(func() { p.Log.Warn("PgBouncer reports a problem", attributes...) })
 		}

@@ -29,12 +29,8 @@ func (p *Pause) Prepare(ctx context.Context, config *pgconn.Config, commands ...
 			_, err = p.monitorConn.Query(command, time.Until(until))
 		}
 	}
-	for err == nil {
-		var t serverConnCounts
-		if t, err = p.monitorConn.countServerConns(ResponseTimeout); t.logins == 0 || time.Now().After(until) {
-			break
-		}
-		time.Sleep(time.Millisecond)
+	if err == nil {
+		err = p.monitorConn.awaitLogins(until)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot be paused, so its clients may notice the demotion: %w", err)
