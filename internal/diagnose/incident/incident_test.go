@@ -116,3 +116,17 @@ func TestDCSOutagesOfDifferentLength(t *testing.T) {
 		{Kind: incident.KindDCSOutage, Members: []string{"d"}, From: at(1), Until: at(51)},
 	}, incidents)
 }
+
+// If all members are stopped at once, the leader waits for a successor in vain, and its commits wait for the standbys meanwhile.
+func TestSlowHandoverIsReported(t *testing.T) {
+	for stoppedAt, isReported := range map[float64]bool{101: false, 106: true} {
+		_, outages := incident.Reconstruct([]events.Event{
+			{At: at(10), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
+			{At: at(100), Member: "a", Kind: eventlog.Decided, Reason: "stopping"},
+			{At: at(stoppedAt), Since: at(stoppedAt), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Planned: true, Reason: "stopping"},
+			{At: at(110), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2,
+				Last: &events.PreviousLeader{Member: "a", Epoch: 1, Complete: true, HandedOver: true, Synchronous: "quorum"}},
+		}, at(200))
+		require.Equal(t, isReported, outages[0].Commits != "", outages[0].Commits)
+	}
+}

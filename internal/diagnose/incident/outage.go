@@ -50,7 +50,7 @@ func (h *history) outageBetween(last, next term) Outage {
 	}
 	o.Loss = withSubscriptionLoss(o.Loss, l)
 	o.Caveat = describeMissingEvents(o)
-	h.addCommitWaits(&o, next)
+	h.addCommitWaits(&o, last, next)
 	return o
 }
 
@@ -75,11 +75,16 @@ func (h *history) newOutage(last term, until time.Time) Outage {
 }
 
 // addCommitWaits describes how commits were affected outside of the time without a primary.
-func (h *history) addCommitWaits(o *Outage, next term) {
+func (h *history) addCommitWaits(o *Outage, last, next term) {
 	var waits []string
 	// A primary that is cut off from its standbys does not notice at once that its commits wait, so it has no event for that.
-	if l := next.acquisition(); l.Synchronous != "" && o.Kind == KindFailover && !l.Complete {
+	switch l, handover := next.acquisition(), h.timeSpentStopping(last); {
+	case l.Synchronous == "":
+	case o.Kind == KindFailover && !l.Complete:
 		waits = append(waits, fmt.Sprintf("may have waited earlier if %s had lost its synchronous standbys", o.From))
+	case handover > outageMargin:
+		waits = append(waits, fmt.Sprintf("may have waited for %s earlier, while %s waited for a successor, if its synchronous "+
+			"standbys were stopping too", humanize.Duration(handover), o.From))
 	}
 	if e := h.commitsResumedEvent(next); e != nil {
 		o.StandbyWait = events.Seconds(e.At.Sub(o.Ended))
@@ -89,6 +94,22 @@ func (h *history) addCommitWaits(o *Outage, next term) {
 		waits = append(waits, fmt.Sprintf("are not known to have resumed, because %s had no synchronous standby", o.To))
 	}
 	o.Commits = strings.Join(waits, "; ")
+}
+
+// timeSpentStopping returns how long before the end of a term its agent began to shut down, or 0 if it did not.
+func (h *history) timeSpentStopping(last term) (spent time.Duration) {
+	if stop := last.recordedStop(); stop == nil || stop.Reason != string(policy.ReasonStopping) {
+		return 0
+	}
+	for e := range h.eventsSince(last.from, eventlog.Decided) {
+		if e.At.After(last.until) {
+			break
+		}
+		if e.Member == last.member && e.Reason == string(policy.ReasonStopping) {
+			spent = last.until.Sub(e.At)
+		}
+	}
+	return spent
 }
 
 // commitsResumedEvent returns the event that ended the wait for the first synchronous standby of t, or nil.
