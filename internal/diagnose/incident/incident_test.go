@@ -124,7 +124,7 @@ func TestSlowHandoverIsReported(t *testing.T) {
 			{At: at(10), Member: "a", Kind: events.BecamePrimary, Epoch: 1, Timeline: 1},
 			{At: at(100), Member: "a", Kind: eventlog.Decided, Reason: "stopping"},
 			{At: at(stoppedAt), Since: at(stoppedAt), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Planned: true, Reason: "stopping"},
-			{At: at(110), Member: "b", Kind: events.BecamePrimary, Epoch: 2, Timeline: 2,
+			{At: at(110), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2,
 				Last: &events.PreviousLeader{Member: "a", Epoch: 1, Complete: true, HandedOver: true, Synchronous: "quorum"}},
 		}, at(200))
 		require.Equal(t, isReported, outages[0].Commits != "", outages[0].Commits)

@@ -283,13 +283,14 @@ func TestWhatIfSoonAfterLossOfStandby(t *testing.T) {
 	play := s.begin(t)
 	f := forecastOf(t, play.World(), []string{"a"})
 	require.Equal(t, "b", f.Leader, f.Why)
-	assumptions := []string{"the member key of c expires before that of a"}
+	const isDown = ", which does not respond but has a key in the DCS, is down"
+	assumptions := []string{"c" + isDown, "the member key of c expires before that of a"}
 	require.Equal(t, assumptions, f.Assumptions)
 	limit := maxOutage(play.World(), f)
 	s.lose(t, play)
 	f = forecastOf(t, play.World(), nil)
 	require.Equal(t, "b", f.Leader, f.Why)
-	require.Equal(t, assumptions, f.Assumptions)
+	require.Equal(t, append([]string{"a" + isDown}, assumptions...), f.Assumptions)
 	leader, first, _ := play.World().writes(20 * time.Second)
 	require.Equal(t, "b", leader)
 	require.LessOrEqual(t, first, limit)
