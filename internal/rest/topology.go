@@ -224,10 +224,11 @@ func ownTopologyRole(r *Report, now time.Time) topology.Role {
 }
 
 // isImpairedStandby reports whether a new session would probably be refused, wait, or read stale data. The lag does not reveal
-// stalled replay while the primary writes little.
+// stalled or delayed replay while the primary writes little.
 func isImpairedStandby(r *Report) bool {
 	blocksSessions := problem.Find(r.ProblemDetails, problemcode.NewSessionsBlocked).Code != ""
-	return r.Server.NearlyFull || blocksSessions || r.ReplayStall >= maxReplayStall
+	isStale := r.ReplayStall >= maxReplayStall || r.Server.ApplyDelay >= maxReplayStall
+	return r.Server.NearlyFull || blocksSessions || isStale
 }
 
 // isPromotedInTerm reports whether the member key of the lease's holder shows a primary in the lease's epoch. The role alone

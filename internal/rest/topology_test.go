@@ -49,6 +49,7 @@ func TestStandbyReportsThatItIsImpaired(t *testing.T) {
 		"brief stall": {func(r *Report) { r.ReplayStall = time.Second }, false},
 		"stalled":     {func(r *Report) { r.ReplayStall = maxReplayStall }, true},
 		"full":        {func(r *Report) { r.Server.NearlyFull = true }, true},
+		"delayed":     {func(r *Report) { r.Server.ApplyDelay = time.Hour }, true},
 		"blocked":     {func(r *Report) { r.ProblemDetails = []problem.Problem{{Code: problemcode.NewSessionsBlocked}} }, true},
 	} {
 		r := &Report{Name: "pg2", State: cluster.StateRunning, Role: cluster.RoleReplica,

@@ -9,6 +9,9 @@ import (
 // HistoryKeyUpdate returns the new value of the history key in Patroni's format, or nil if no update is needed.
 func (s *Server) HistoryKeyUpdate() []byte {
 	key := s.store.History
+	if len(key.Lines) > 0 {
+		s.lastHistoryKey = key.Lines
+	}
 	if s.Timeline <= 1 {
 		if len(key.Lines) == 0 {
 			return nil
@@ -24,7 +27,7 @@ func (s *Server) HistoryKeyUpdate() []byte {
 		return nil // The key already has this promotion, not just its timeline number.
 	}
 	old := map[wal.Timeline]cluster.HistoryEntry{}
-	for _, l := range key.Lines {
+	for _, l := range s.lastHistoryKey {
 		old[l.Timeline] = l
 	}
 	lines := make([]cluster.HistoryEntry, 0, len(s.History.Switches))

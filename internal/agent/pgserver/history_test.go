@@ -20,3 +20,14 @@ func TestHistoryKeyNamesRestoreInPlace(t *testing.T) {
 	}}
 	require.JSONEq(t, `[[1,10,"no recovery target specified"],[2,20,"restore in place"]]`, string(s.HistoryKeyUpdate()))
 }
+
+func TestLostHistoryKeyKeepsItsTimes(t *testing.T) {
+	s := &Server{store: &dcsstate.Store{}, config: &settings.Config{}}
+	s.Timeline = 2
+	s.History = wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 10, Reason: "no recovery target specified"}}}
+	s.store.History.Lines = []cluster.HistoryEntry{{Timeline: 1, LSN: 10, At: "2030-01-01T00:00:00+00:00", NewLeader: "b"}}
+	require.Nil(t, s.HistoryKeyUpdate())
+
+	s.store.History.Lines = nil
+	require.JSONEq(t, `[[1,10,"no recovery target specified","2030-01-01T00:00:00+00:00","b"]]`, string(s.HistoryKeyUpdate()))
+}

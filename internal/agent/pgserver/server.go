@@ -63,6 +63,9 @@ type Server struct {
 
 	DiskProblem string          // why PostgreSQL cannot write to its disks; empty if it can
 	fullDisks   map[string]bool // by postgres.Disk.Name
+
+	// lastHistoryKey outlives a loss of the key, so that the promotions keep their times when it is written again.
+	lastHistoryKey []cluster.HistoryEntry
 }
 
 // New returns a Server whose status is unknown until Run has observed it.

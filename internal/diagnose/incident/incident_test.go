@@ -130,3 +130,15 @@ func TestSlowHandoverIsReported(t *testing.T) {
 		require.Equal(t, isReported, outages[0].Commits != "", outages[0].Commits)
 	}
 }
+
+// A primary that is cut off from its synchronous standbys is fenced only after its successor has been promoted.
+func TestOutageBeginsWhenStandbysLoseThePrimary(t *testing.T) {
+	_, outages := incident.Reconstruct([]events.Event{
+		{At: at(10), Member: "a", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 1, Timeline: 1},
+		{At: at(102), Member: "b", Kind: events.BecamePrimary, Reason: "acquiring", Epoch: 2, Timeline: 2,
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, LastSeen: at(100), AcquiredAt: at(101), Synchronous: "quorum"}},
+		{At: at(104), Since: at(104), Member: "a", Kind: events.StoppedWrites, Epoch: 1, Reason: "deadline"},
+	}, at(200))
+	require.Equal(t, at(100), outages[0].Began)
+	require.Equal(t, at(102), outages[0].Ended)
+}

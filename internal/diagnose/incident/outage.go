@@ -36,6 +36,13 @@ func (h *history) outageBetween(last, next term) Outage {
 	o.Loss, o.After = h.assessLoss(o, last, next), h.describePreviousLeaderRejoin(last, next)
 	h.explainRestoreInPlace(&o, last, &next)
 	l := next.acquisition()
+	// A primary that was cut off runs until it is fenced, but its commits have waited since its standbys lost it.
+	wasCutOff := o.Kind == KindFailover && l.Synchronous != "" && l.Member == last.member
+	outlivedLease := !l.AcquiredAt.IsZero() && last.until.After(l.AcquiredAt)
+	if wasCutOff && outlivedLease && !l.LastSeen.IsZero() && l.LastSeen.Before(o.Began) {
+		o.Began = l.LastSeen
+		o.Cause = fmt.Sprintf("%s was replaced while its standbys could not reach it; afterward, %s", last.member, o.Cause)
+	}
 	if l.RolledBack != "" {
 		o.Cause += fmt.Sprintf("; the data directory of %s had been rolled back", l.RolledBack)
 	}

@@ -38,9 +38,10 @@ const (
 // for longer, while a primary has no synchronous standby.
 type Outage struct {
 	Kind string `json:"kind"`
-	// Began is the Until of From's term, and Ended is when To was first known to be the primary. The outage lies between
-	// these times, so their difference is an upper bound. The outages before and after a term of which only the promotion was
-	// noticed therefore overlap. Ended is zero if no later primary is recorded.
+	// Began is the Until of From's term, or, if From was replaced while its commits waited, when To last heard from it.
+	// Ended is when To was first known to be the primary. The outage lies between these times, so their difference is an
+	// upper bound. The outages before and after a term of which only the promotion was noticed therefore overlap.
+	// Ended is zero if no later primary is recorded.
 	Began time.Time `json:"began"`
 	Ended time.Time `json:"ended,omitzero"`
 	// StandbyWait is how long after Ended the commits of To waited for a synchronous standby at most. It is 0 if no end of such
