@@ -146,7 +146,7 @@ max_client_conn = 10000
 ignore_startup_parameters = extra_float_digits
 server_tls_sslmode = verify-full
 server_tls_ca_file = ca.crt
-; ALTER ROLE ... SET and ALTER DATABASE ... SET apply only to new sessions, and an idle one blocks DROP DATABASE. The default is an hour.
+; The settings of a role or database apply only to new sessions, and an idle one keeps its database in use. The default is an hour.
 server_lifetime = 60
 ; After a failed server login, all clients are rejected for this many seconds.
 server_login_retry = 0.1
