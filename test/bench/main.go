@@ -3,7 +3,7 @@
 // By default it measures the production shape: a database of the size that -scale selects, with dirty buffers, WAL to
 // replay and a write load. The contenders are this build, the daemons given with -against, and plain PostgreSQL driven
 // by a script. With -empty it measures one daemon with an empty database, phase by phase, against the project's budgets.
-// docs/performance.md defines the scenarios and figures.
+// docs/performance.md shows how to run it.
 package main
 
 import (

@@ -28,9 +28,9 @@ type figure struct {
 	Median             float64  `json:"median"`
 	Min                float64  `json:"min"`
 	Max                float64  `json:"max"`
-	BaselineMedian     float64  `json:"bare,omitempty"`   // median of the baseline figure
-	Ratio              float64  `json:"ratio,omitempty"`  // Median / Bare
-	Budget             *float64 `json:"budget,omitempty"` // from docs/performance.md
+	BaselineMedian     float64  `json:"bare,omitempty"`  // median of the baseline figure
+	Ratio              float64  `json:"ratio,omitempty"` // Median / Bare
+	Budget             *float64 `json:"budget,omitempty"`
 	BudgetIsMinimum    bool     `json:"at_least,omitempty"`
 	BudgetAppliesToAll bool     `json:"all,omitempty"`     // the budget applies to every value, not the median
 	Verdict            string   `json:"verdict,omitempty"` // ok, over, or empty without a budget

@@ -130,7 +130,7 @@ func (b backRest) remove(d *rig.Node) {
 }
 
 // TestBackRest creates replicas and a new cluster from a pgBackRest repository, while the leader is under load and
-// while it fails. SIZE is the data size in MB and TIMES the number of measurements per method; see docs/performance.md.
+// while it fails. SIZE is the data size in MB and TIMES the number of measurements per method.
 func TestBackRest(t *testing.T) {
 	size, times := number(t, "SIZE", 100), number(t, "TIMES", 1)
 	b := newBackRest(t)
