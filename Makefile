@@ -93,7 +93,7 @@ model: ## check the models of the protocol exhaustively
 	@.ci/test prove models
 
 .PHONY: prove
-prove: ## in two hours, run the models, the simulation, and the single-writer, durability and settings tests on real servers
+prove: ## run the models, the simulation, and the single-writer, durability and settings tests on real servers
 	@.ci/deps all
 	@.ci/test prove $(PARTS)
 

@@ -34,8 +34,8 @@ func DescribeMembers(snap dcs.Snapshot, statuses []api.PollResult) (states []hea
 }
 
 // WithServingLeader returns snap with the keys that have expired under a leader that cannot use the DCS. In failsafe mode such a
-// leader keeps accepting writes, and a report that relied on the keys would say that the cluster has none. Conversely, it omits
-// a leader key that has outlived its leader. The result is only for reports.
+// leader keeps accepting writes, and a report that relied on the keys would say that the cluster has none. WithServingLeader
+// also removes a leader key whose member has restarted and cannot become the leader. The result is only for reports.
 func WithServingLeader(snap dcs.Snapshot, statuses []api.PollResult) dcs.Snapshot {
 	if hasAbandonedLeaderKey(snap, statuses) {
 		snap.Items = slices.DeleteFunc(slices.Clone(snap.Items), func(i dcs.Item) bool { return i.Key == cluster.KeyLeader })

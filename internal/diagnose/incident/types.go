@@ -38,7 +38,8 @@ const (
 // for longer, while a primary has no synchronous standby.
 type Outage struct {
 	Kind string `json:"kind"`
-	// Began is the Until of From's term, or, if From was replaced while its commits waited, when To last heard from it.
+	// Began is the last time at which the previous primary is known to have accepted writes. If that primary was cut off from
+	// its synchronous standbys, Began is when its successor last heard from it.
 	// Ended is when To was first known to be the primary. The outage lies between these times, so their difference is an
 	// upper bound. The outages before and after a term of which only the promotion was noticed therefore overlap.
 	// Ended is zero if no later primary is recorded.

@@ -265,8 +265,8 @@ func readManifestForRestore(ctx context.Context, repo backup.Repository, setting
 	return manifest, err
 }
 
-// readInventory reads the repository without changing it. flushed is the result of a preceding Flush, or 0. If the repository
-// ends before it, the end of the archive cannot be restored.
+// readInventory reads the repository without changing it. flushed is an LSN that PostgreSQL counts as archived, or 0 if none is
+// known. If the WAL in the repository ends before that LSN, the end of the archive cannot be restored.
 func (m *Manager) readInventory(ctx context.Context, s *surveyor, settings protected.Backups, flushed wal.LSN) (*inventory, error) {
 	ctx, cancel := context.WithTimeout(ctx, repositoryTimeout)
 	defer cancel()
