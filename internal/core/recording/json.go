@@ -1,7 +1,6 @@
 package recording
 
 import (
-	"bytes"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -9,12 +8,12 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
+	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -141,10 +140,8 @@ const nameField = "Name"
 
 // decodeCompactJSON decodes the JSON form of a value that toCompactJSON produced.
 func decodeCompactJSON(b []byte, into any) error {
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.UseNumber()
-	var from any
-	if err := d.Decode(&from); err != nil {
+	from, err := pyvalue.DecodeJSONUseNumber[any](b)
+	if err != nil {
 		return err
 	}
 	return setFromJSON(reflect.ValueOf(into).Elem(), from)
@@ -179,10 +176,7 @@ func setFromJSON(v reflect.Value, from any) error {
 	case reflect.Struct, reflect.Map, reflect.Slice:
 		return setCompositeFromJSON(v, from)
 	case reflect.Interface:
-		if n, ok := from.(json.Number); ok {
-			from = convertJSONNumber(n)
-		}
-		v.Set(reflect.ValueOf(from))
+		v.Set(reflect.ValueOf(pyvalue.NativeNumber(from)))
 		return nil
 	}
 	b, err := json.Marshal(from)
@@ -190,15 +184,6 @@ func setFromJSON(v reflect.Value, from any) error {
 		return err
 	}
 	return json.Unmarshal(b, v.Addr().Interface())
-}
-
-// convertJSONNumber converts n to an int or float64, as the decoders of DCS keys do.
-func convertJSONNumber(n json.Number) any {
-	if i, err := strconv.Atoi(n.String()); err == nil {
-		return i
-	}
-	f, _ := n.Float64()
-	return f
 }
 
 func setCompositeFromJSON(v reflect.Value, from any) error {
