@@ -54,8 +54,7 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	if oldID != 0 && newID != oldID {
 		return fmt.Errorf("etcd: %s: %w", strings.Join(config.Endpoints, ", "), &wrongClusterError{newID, oldID})
 	}
-	s.pool.tokens.setLogin(user)
-	s.pool.tokens.copyStateFrom(probe.pool.tokens)
+	s.pool.tokens.copyLoginFrom(probe.pool.tokens)
 	s.pool.reconfigure(config)
 	s.lastDiscoveryAt.Store(-int64(discoveryInterval)) // the next call refreshes the member list
 	return nil
@@ -72,14 +71,18 @@ func (s *Store) Problems() []problem.Problem {
 	return []problem.Problem{t.problem}
 }
 
-// copyStateFrom copies the authentication problem and the previous password from another tokenCache for the same user.
-func (t *tokenCache) copyStateFrom(from *tokenCache) {
+// copyLoginFrom switches to the user and the passwords of another tokenCache, and copies its authentication problem.
+// For the same user, the current token is kept until etcd rejects it.
+func (t *tokenCache) copyLoginFrom(from *tokenCache) {
 	from.mu.Lock()
-	found, previous := from.problem, from.previousLogin
+	user, previous, found := from.user, from.previousLogin, from.problem
 	from.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.problem, t.previousLogin = found, previous
+	if t.user.name != user.name {
+		t.token, t.completedRequests = "", 0
+	}
+	t.user, t.previousLogin, t.problem = user, previous, found
 }
 
 // discoveryDisabled reports whether only the configured endpoints are used.

@@ -77,21 +77,6 @@ func (t *tokenCache) hasUser() bool {
 	return t.user.name != ""
 }
 
-// setLogin switches to another user or password. For the same user, the current token is kept until etcd rejects it.
-func (t *tokenCache) setLogin(user login) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch {
-	case t.user == user:
-		return
-	case t.user.name == user.name:
-		t.previousLogin = t.user
-	default:
-		t.previousLogin, t.token, t.completedRequests = login{}, "", 0
-	}
-	t.user, t.problem = user, problem.Problem{}
-}
-
 // authenticate requests a token. An operator cannot change a password in etcd and in the configuration at once, so it
 // falls back to the previous password until etcd accepts the new one.
 func (t *tokenCache) authenticate(ctx context.Context, cl *clientv3.Client) (string, error) {
