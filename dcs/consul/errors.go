@@ -53,11 +53,7 @@ func classifyError(err error, sent bool, status int) (hedged.Verdict, error) {
 	case isClientCertRejected(err):
 		return hedged.Misconfigured, fmt.Errorf("the server rejected the client certificate; check cert and key: %w", err)
 	case !sent:
-		why, setting := explainDialError(err)
-		if setting {
-			return hedged.Misconfigured, why
-		}
-		return hedged.Failed, why
+		return classifyDialError(err)
 	case status == 0, status == http.StatusOK, status == http.StatusConflict: // 200 and 409: the body was truncated
 		return hedged.Unknown, err
 	}
@@ -109,19 +105,19 @@ func isClientCertRejected(err error) bool {
 	return errors.As(err, &op) && op.Op == "remote error" && strings.Contains(op.Err.Error(), "certificate")
 }
 
-// explainDialError adds a remedy to a connection error and reports whether a setting caused it.
-func explainDialError(err error) (why error, setting bool) {
+// classifyDialError returns the verdict for a connection error, and adds a remedy if a setting caused it.
+func classifyDialError(err error) (hedged.Verdict, error) {
 	var invalid *tls.CertificateVerificationError
 	var header tls.RecordHeaderError
 	switch {
 	case errors.Is(err, settings.ErrTLSFiles):
-		return err, true
+		return hedged.Misconfigured, err
 	case errors.As(err, &invalid):
-		return fmt.Errorf("the server's certificate is not trusted; check cacert and the host name in the address: %w", err), true
+		return hedged.Misconfigured, fmt.Errorf("the server's certificate is not trusted; check cacert and the host name in the address: %w", err)
 	case errors.As(err, &header):
-		return fmt.Errorf("the server does not use TLS; use http: %w", err), true
+		return hedged.Misconfigured, fmt.Errorf("the server does not use TLS; use http: %w", err)
 	}
-	return err, false
+	return hedged.Failed, err
 }
 
 // classifyTxnErrors returns the reason why a transaction was rolled back. Its first conds operations are conditions.

@@ -83,8 +83,6 @@ type requestTraceKey struct{}
 
 // attachTo returns a context whose requests are recorded in n.
 func (n *requestTrace) attachTo(ctx context.Context) context.Context {
-	n.sent.Store(false)
-	n.status.Store(0)
 	return httptrace.WithClientTrace(context.WithValue(ctx, requestTraceKey{}, n),
 		&httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { n.sent.Store(true) }})
 }
