@@ -68,14 +68,12 @@ func (s *Store) Cached() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	s.mu.Lock()
 	f := s.informer
 	s.mu.Unlock()
-	if f == nil {
+	shown, lastEvent := f.currentView()
+	if shown == nil {
 		return snap, 0, false
 	}
-	f.mu.Lock()
-	lastEvent, exists := f.lastEventAt, f.view != nil
-	f.mu.Unlock()
 	c := s.latestView()
-	if !exists || c == nil {
+	if c == nil {
 		return snap, 0, false
 	}
 	return s.snapshot(c), s.clock.Now() - lastEvent, true
@@ -90,17 +88,12 @@ func (s *Store) latestView() *clusterView {
 		return nil
 	}
 	next := *last
-	if f != nil {
-		f.mu.Lock()
-		shown := f.view
-		f.mu.Unlock()
-		if shown != nil {
-			merged, err := mergeViews(shown, last)
-			if err != nil {
-				return nil
-			}
-			next = *merged
+	if shown, _ := f.currentView(); shown != nil {
+		merged, err := mergeViews(shown, last)
+		if err != nil {
+			return nil
 		}
+		next = *merged
 	}
 	next.buildItemsFromObjects(s.patroniLeaderExpired)
 	return &next
@@ -151,7 +144,6 @@ func (f *informer) runWatchStreams(ctx context.Context, e *endpoint) (establishe
 		if err != nil {
 			return true, err
 		}
-		timer := time.NewTimer(next)
 		select {
 		case ev := <-events:
 			if !ev.isPod {
@@ -159,10 +151,9 @@ func (f *informer) runWatchStreams(ctx context.Context, e *endpoint) (establishe
 			}
 			c, err = f.store.applyEvent(c, ev)
 		case <-f.watchAdded:
-		case <-timer.C:
+		case <-time.After(next):
 		case err = <-broken:
 		}
-		timer.Stop()
 		if err != nil {
 			return true, err
 		}
@@ -174,6 +165,17 @@ func (f *informer) setView(c *clusterView) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.view = c
+}
+
+// currentView returns the view of the streams and the time of their last event. The view is nil if f is nil or has no
+// streams.
+func (f *informer) currentView() (c *clusterView, lastEventAt time.Duration) {
+	if f == nil {
+		return nil, 0
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.view, f.lastEventAt
 }
 
 // notifyChangedWatches notifies the watches whose keys have changed, and returns the time until it must run again.

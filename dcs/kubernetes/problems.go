@@ -17,12 +17,8 @@ func (s *Store) Problems() []problem.Problem {
 		return nil
 	}
 	c := s.cachedView
-	if f := s.informer; f != nil {
-		f.mu.Lock()
-		if f.view != nil {
-			c = f.view
-		}
-		f.mu.Unlock()
+	if shown, _ := s.informer.currentView(); shown != nil {
+		c = shown
 	}
 	var all []problem.Problem
 	if _, exists := c.pods[v.Pod]; !exists && s.inPod {

@@ -55,10 +55,8 @@ func (s *Store) detectLaggingWatches(read *clusterView) {
 // any is behind now.
 func (s *Store) restartWatchesBehind(newest int64) (lagging bool) {
 	s.watches.RestartLagging(func(f *informer) (seen int64, behind bool) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if f.view != nil {
-			seen = f.view.newestVersion
+		if shown, _ := f.currentView(); shown != nil {
+			seen = shown.newestVersion
 		}
 		behind = seen != 0 && newest > seen
 		lagging = lagging || behind
