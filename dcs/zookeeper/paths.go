@@ -1,9 +1,9 @@
 package zookeeper
 
 import (
-	"encoding/hex"
 	"fmt"
 	"path"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -82,11 +82,8 @@ func decodePercentEscape(text string) (byte, bool) {
 	if len(text) < 3 || text[0] != '%' {
 		return 0, false
 	}
-	c, err := hex.DecodeString(text[1:3])
-	if err != nil {
-		return 0, false
-	}
-	return c[0], true
+	c, err := strconv.ParseUint(text[1:3], 16, 8)
+	return byte(c), err == nil
 }
 
 // parentsOf returns the ancestors of a node, outermost first, excluding the root.

@@ -221,13 +221,10 @@ func (n *session) Close(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	limit := n.store.config.Timeout
-	if end, callTimeout := ctx.Deadline(); callTimeout {
-		limit = time.Until(end)
-	}
+	deadline, _ := ctx.Deadline() // WithDefaultTimeout guarantees one
 	stop := context.AfterFunc(ctx, func() { n.client.dropConnection(n.client.connection()) })
 	defer stop()
-	if !n.client.closeWithReason(errCloseUnconfirmed, limit) {
+	if !n.client.closeWithReason(errCloseUnconfirmed, time.Until(deadline)) {
 		return fmt.Errorf("%w: %w", dcs.ErrUnknown, errCloseUnconfirmed)
 	}
 	return nil

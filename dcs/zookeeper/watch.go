@@ -207,9 +207,7 @@ func (h *watchHub) registerNodeAndChildWatches(l *zkClient, path string) ([]stri
 	h.mu.Lock()
 	set := h.registeredWatches[path]&childWatchBit != 0
 	known := h.children[path]
-	if !set {
-		h.registeredWatches[path] |= childWatchBit // before the request, because the watch may fire before the response is processed
-	}
+	h.registeredWatches[path] |= childWatchBit // before the request, because the watch may fire before the response is processed
 	h.mu.Unlock()
 	if set {
 		return known, nil
