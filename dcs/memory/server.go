@@ -172,16 +172,12 @@ func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 			return dcs.Result{}, err
 		}
 	}
-	puts := 0
 	for _, o := range txn.Then {
 		if o.Session != "" && s.sessions[o.Session] == nil {
 			return dcs.Result{}, fmt.Errorf("%w: session %q, required by the key %q", dcs.ErrSessionLost, o.Session, o.Key)
 		}
-		if !o.Delete {
-			puts++
-		}
 	}
-	r := dcs.Result{Versions: make(map[string]dcs.Version, puts)}
+	r := dcs.Result{Versions: make(map[string]dcs.Version)}
 	for _, o := range txn.Then {
 		if o.Delete {
 			s.remove(prefix + o.Key)
