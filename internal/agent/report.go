@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -284,7 +283,7 @@ func (r *decisionRing) all() []api.DecisionRecord {
 // reportWaitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle
 // replaces the report.
 func (r *report) reportWaitingForDCS(err error) {
-	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
+	cause := component.OneLine(err.Error())
 	r.Log.Warn("waiting for the DCS", "error", cause)
 	problems := []problem.Problem{{
 		Code:   problemcode.DCSUnreachable,

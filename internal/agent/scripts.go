@@ -72,8 +72,7 @@ func (s *scripts) configureScripts() {
 	ctx := context.Background()
 	s.Host.Go(func() {
 		s.Host.Await(ctx, sched.NoTimeout, func() bool { return before == nil || before.done })
-		var err error
-		s.Host.Call(func() { err = sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
+		err := sched.CallErr(s.Host, func() error { return sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
 		text := ""
 		if now.done, now.err = true, err; err != nil {
 			text = "pre_promote and before_stop do not run because applying the dynamic configuration failed: " + err.Error()

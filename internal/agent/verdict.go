@@ -62,8 +62,7 @@ func (m *verdictMonitor) evaluateIfDue(ctx context.Context) {
 	m.scheduled = true
 	m.Host.Go(func() {
 		defer func() { m.scheduled = false }()
-		m.Host.Await(ctx, m.scaleByClusterSize(verdictDelay), func() bool { return false })
-		if ctx.Err() != nil {
+		if !sched.Sleep(ctx, m.Host, m.scaleByClusterSize(verdictDelay)) {
 			return
 		}
 		m.lastDigest = m.dcsFingerprint()

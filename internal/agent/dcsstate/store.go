@@ -3,7 +3,6 @@ package dcsstate
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -177,7 +176,7 @@ func (s *Store) ReadErrorText() string {
 	if s.ReadErr == nil {
 		return ""
 	}
-	return strings.ReplaceAll(s.ReadErr.Error(), "\n", "; ")
+	return component.OneLine(s.ReadErr.Error())
 }
 
 // ApplySnapshot stores a snapshot and reports whether the leader or the failover request has changed.

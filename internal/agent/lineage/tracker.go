@@ -165,8 +165,7 @@ func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 		return
 	}
 	if ancestry.HasPromotion(p.LocalBranch().Promotions, metadata.Promotion.ID) {
-		p.DataFromRemoteCluster = false
-		p.persist()
+		setAndPersist(p, &p.DataFromRemoteCluster, false)
 	}
 }
 

@@ -276,18 +276,16 @@ func (p *Poller) View(now time.Duration) []policy.Peer {
 		if m.Name == p.Self.Name {
 			continue
 		}
-		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == "",
-			Connected: p.Server.IsStreamingTo(m.Name)}
+		one := policy.Peer{Name: m.Name, Site: m.Site, Tags: m.Tags, Patroni: m.Pgregent == ""}
 		if m.APIURL == "" {
 			one.Polled = true // The member has no API address, so the election does not wait for it.
 		} else if a, ok := p.responses[m.Name]; ok {
-			connected := one.Connected
 			one = p.LatestResponse(m, now)
-			one.Connected = connected
 			one.Disconnected = one.Reachable && p.hasDisconnectedFromLeader(a)
 			one.Record = p.compareLeaseRecord(a)
 			one.MayHaveCopy = p.peerMayRememberLease(a)
 		}
+		one.Connected = p.Server.IsStreamingTo(m.Name)
 		peers = append(peers, one)
 	}
 	return peers

@@ -269,7 +269,7 @@ func (c *Config) Reload(ctx context.Context, onApplied func()) ([]string, error)
 		return c.options.OnReload(ctx)
 	})
 	if err != nil {
-		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+		reason := component.OneLine(err.Error())
 		c.Problems.Set(problemcode.LocalConfigInvalid,
 			"the local configuration is invalid, so the previous one stays in effect: "+reason,
 			"check the file with `pgregent validate`, correct it and reload")
