@@ -10,9 +10,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -202,16 +202,11 @@ func (c *Client) surveyCopyHosts(ctx context.Context) (cluster.Cluster, []copyHo
 		return cluster.Cluster{}, nil, err
 	}
 	members := withoutPatroni(leaderFirst(s.Cluster))
-	hosts := make([]copyHost, len(members))
-	var requests sync.WaitGroup
-	for i, m := range members {
-		h := &hosts[i]
-		h.member = m
-		requests.Go(func() {
-			h.err = c.callMemberJSON(ctx, m, http.MethodGet, api.CopiesPath, nil, &h.Copies, memberTimeout)
-		})
-	}
-	requests.Wait()
+	hosts := parallel.Map(members, func(m cluster.Member) copyHost {
+		h := copyHost{member: m}
+		h.err = c.callMemberJSON(ctx, m, http.MethodGet, api.CopiesPath, nil, &h.Copies, memberTimeout)
+		return h
+	})
 	return s.Cluster, hosts, nil
 }
 

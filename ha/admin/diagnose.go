@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/diagnose/check"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -48,15 +48,10 @@ func (c *Client) Diagnose(ctx context.Context, o CheckOptions) (Diagnostics, err
 	if err != nil {
 		return Diagnostics{}, err
 	}
-	d := Diagnostics{Check: o.evaluate(facts), Snapshot: facts.Snapshot, DCSErr: facts.DCSErr,
-		Members: make([]MemberDiagnostics, len(facts.Members))}
+	d := Diagnostics{Check: o.evaluate(facts), Snapshot: facts.Snapshot, DCSErr: facts.DCSErr}
 	ctx, cancel := context.WithTimeout(ctx, 3*memberTimeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	for i, m := range facts.Members {
-		wg.Go(func() { d.Members[i] = c.diagnoseMember(ctx, m) })
-	}
-	wg.Wait()
+	d.Members = parallel.Map(facts.Members, func(m check.Member) MemberDiagnostics { return c.diagnoseMember(ctx, m) })
 	return d, nil
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
@@ -14,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -37,19 +37,17 @@ const (
 // impactWarnings names what an operation will end besides ordinary sessions. plan is keyed by member. A warning never stops
 // the operation, which may be the remedy for a server that cannot be inspected.
 func (c *Client) impactWarnings(ctx context.Context, s ops.State, plan map[string]interruptionKind) []string {
-	warnings := make([][]string, len(s.Members))
-	var wg sync.WaitGroup
-	for i, m := range s.Members {
+	warnings := parallel.Map(s.Members, func(m cluster.Member) (texts []string) {
 		reconnects := m.Name != s.Leader.Name && (plan[m.Name] != 0 || plan[s.Leader.Name] != 0)
 		if reconnects && m.ApplyDelay > 0 {
-			warnings[i] = []string{fmt.Sprintf("%s will not stream for up to %v, because it first replays the WAL that "+
+			texts = []string{fmt.Sprintf("%s will not stream for up to %v, because it first replays the WAL that "+
 				"recovery_min_apply_delay holds back", m.Name, m.ApplyDelay)}
 		}
 		if plan[m.Name] != 0 {
-			wg.Go(func() { warnings[i] = append(warnings[i], c.fetchImpactWarnings(ctx, s, m, plan[m.Name])...) })
+			texts = append(texts, c.fetchImpactWarnings(ctx, s, m, plan[m.Name])...)
 		}
-	}
-	wg.Wait()
+		return texts
+	})
 	return slices.Concat(warnings...)
 }
 

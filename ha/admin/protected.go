@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
@@ -15,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
@@ -181,25 +181,20 @@ func (c *Client) protectedOverrideWarnings(ctx context.Context, s ops.State, p p
 	among := func(others []string) string {
 		return strings.Join(slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !slices.Contains(others, n) }), ", ")
 	}
-	warnings := make([][]string, len(s.Members))
-	var requests sync.WaitGroup
-	for i, m := range s.Members {
+	warnings := parallel.Map(s.Members, func(m cluster.Member) (texts []string) {
 		if m.Pgregent == "" {
-			warnings[i] = []string{m.Name + " runs Patroni, which ignores the protected settings"}
-			continue
+			return []string{m.Name + " runs Patroni, which ignores the protected settings"}
 		}
-		requests.Go(func() {
-			view, _ := c.readProtectedFrom(ctx, m) // The wait after the change names a member that does not respond.
-			if local := among(view.Local); local != "" {
-				warnings[i] = append(warnings[i], fmt.Sprintf("the configuration file of %s overrides %s; to use the protected "+
-					"settings there, remove that from the file and reload", m.Name, local))
-			}
-			if derived := among(view.Derived); derived != "" && m.Name == s.Leader.Name {
-				warnings[i] = append(warnings[i], "the settings of the backups override "+derived)
-			}
-		})
-	}
-	requests.Wait()
+		view, _ := c.readProtectedFrom(ctx, m) // The wait after the change names a member that does not respond.
+		if local := among(view.Local); local != "" {
+			texts = append(texts, fmt.Sprintf("the configuration file of %s overrides %s; to use the protected "+
+				"settings there, remove that from the file and reload", m.Name, local))
+		}
+		if derived := among(view.Derived); derived != "" && m.Name == s.Leader.Name {
+			texts = append(texts, "the settings of the backups override "+derived)
+		}
+		return texts
+	})
 	return slices.Concat(warnings...)
 }
 

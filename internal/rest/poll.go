@@ -2,9 +2,9 @@ package rest
 
 import (
 	"context"
-	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -16,14 +16,8 @@ const pollTimeout = 2 * time.Second
 func (c *Client) Poll(ctx context.Context, members []cluster.Member) []api.PollResult {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	results := make([]api.PollResult, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
-		wg.Go(func() {
-			status, err := c.Status(ctx, m.APIURL)
-			results[i] = api.PollResult{Member: m.Name, Status: status, Err: err}
-		})
-	}
-	wg.Wait()
-	return results
+	return parallel.Map(members, func(m cluster.Member) api.PollResult {
+		status, err := c.Status(ctx, m.APIURL)
+		return api.PollResult{Member: m.Name, Status: status, Err: err}
+	})
 }

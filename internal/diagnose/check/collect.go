@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -192,19 +193,15 @@ func fetchCachedSnapshot(ctx context.Context, source Source, timeout time.Durati
 func fetchFreshestDCSCopy(ctx context.Context, source Source, urls []string, timeout time.Duration) *rest.DCSSnapshot {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	copies := make([]*rest.DCSSnapshot, len(urls))
-	var wg sync.WaitGroup
-	for i, url := range urls {
-		wg.Go(func() {
-			cached, err := source.Client.CachedDCSSnapshot(ctx, url)
-			isCopy := err == nil && cached.By != "" // Patroni serves an unknown path as a health check.
-			isSameCluster := source.Cluster == "" || cached.Scope == source.Cluster
-			if isCopy && isSameCluster {
-				copies[i] = &cached
-			}
-		})
-	}
-	wg.Wait()
+	copies := parallel.Map(urls, func(url string) *rest.DCSSnapshot {
+		cached, err := source.Client.CachedDCSSnapshot(ctx, url)
+		isCopy := err == nil && cached.By != "" // Patroni serves an unknown path as a health check.
+		isSameCluster := source.Cluster == "" || cached.Scope == source.Cluster
+		if isCopy && isSameCluster {
+			return &cached
+		}
+		return nil
+	})
 	var stale *rest.DCSSnapshot
 	for _, cached := range copies {
 		if cached != nil && !cached.Stale {

@@ -3,9 +3,9 @@ package check
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -13,14 +13,12 @@ import (
 // repollPlannedOperations polls the members again, because the facts were not collected at one instant. leader is the
 // one that the DCS named at the beginning.
 func repollPlannedOperations(ctx context.Context, client *rest.Client, members []Member, leader string) {
-	later := make([]Member, len(members))
-	var wg sync.WaitGroup
-	for i, m := range members {
+	later := parallel.Map(members, func(m Member) (again Member) {
 		if m.Status.Pgregent != nil {
-			wg.Go(func() { later[i].Status, later[i].Err = client.Status(ctx, m.APIURL) })
+			again.Status, again.Err = client.Status(ctx, m.APIURL)
 		}
-	}
-	wg.Wait()
+		return again
+	})
 	markOverlappingOperations(members, later, leader)
 }
 

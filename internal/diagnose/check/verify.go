@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -34,17 +35,13 @@ func VerifyData(ctx context.Context, client *rest.Client, members []Member, lead
 		}
 		wg.Wait()
 	}
-	var mu sync.Mutex
-	results := map[string]postgres.Verification{}
-	for _, m := range members {
-		wg.Go(func() {
-			result := m.verifyData(ctx, client, rest.VerifyRequest{MaxRate: maxRate})
-			mu.Lock()
-			defer mu.Unlock()
-			results[m.Name] = result
-		})
+	verify := func(m Member) postgres.Verification {
+		return m.verifyData(ctx, client, rest.VerifyRequest{MaxRate: maxRate})
 	}
-	wg.Wait()
+	results := map[string]postgres.Verification{}
+	for i, result := range parallel.Map(members, verify) {
+		results[members[i].Name] = result
+	}
 	return results
 }
 

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
@@ -18,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres"
@@ -291,18 +291,12 @@ func (m *Manager) checkShared(ctx context.Context, repo backup.Repository, membe
 
 // probeMembers sends a probe to all members, and returns a refusal that names each one that has failed.
 func (m *Manager) probeMembers(ctx context.Context, members []cluster.Member, probe api.RepositoryProbe) error {
-	failures := make([]error, len(members))
-	var requests sync.WaitGroup
-	for i, member := range members {
-		requests.Go(func() {
-			if member.Name == m.Member.Report().Name {
-				failures[i] = m.Probe(ctx, probe)
-			} else {
-				failures[i] = m.call(ctx, member, api.RepositoryProbePath, probe, &struct{}{})
-			}
-		})
-	}
-	requests.Wait()
+	failures := parallel.Map(members, func(member cluster.Member) error {
+		if member.Name == m.Member.Report().Name {
+			return m.Probe(ctx, probe)
+		}
+		return m.call(ctx, member, api.RepositoryProbePath, probe, &struct{}{})
+	})
 
 	names := map[string][]string{} // by message
 	for i, err := range failures {

@@ -3,8 +3,8 @@ package protected
 import (
 	"context"
 	"net/http"
-	"sync"
 
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -38,16 +38,12 @@ func (k *Keeper) Exchange(sealed []byte) ([]byte, error) {
 // of those have responded.
 func (k *Keeper) exchangeWithPeers(ctx context.Context, ring keyring, peers []peer) (isComplete bool) {
 	own := k.learn(document{})
-	responses := make([]*document, len(peers))
-	var requests sync.WaitGroup
-	for i, p := range peers {
+	responses := parallel.Map(peers, func(p peer) *document {
 		if text, ok := k.agreed[p]; ok && text == string(own.text) {
-			responses[i] = &own
-			continue
+			return &own
 		}
-		requests.Go(func() { responses[i] = k.exchangeWith(ctx, ring, p, own) })
-	}
-	requests.Wait()
+		return k.exchangeWith(ctx, ring, p, own)
+	})
 
 	isComplete = true
 	k.agreed = map[peer]string{}

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
@@ -21,21 +21,17 @@ func CheckMembersCanFollow(ctx context.Context, c cluster.Cluster, candidate str
 	probe func(context.Context, cluster.Member) (Probes, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, ReplicationProbeTimeout)
 	defer cancel()
-	failures := make([]error, len(c.Members))
-	var wg sync.WaitGroup
-	for i, m := range c.Members {
+	failures := parallel.Map(c.Members, func(m cluster.Member) error {
 		if m.RunsPatroni() || !wouldFollow(c, m, candidate) {
-			continue
+			return nil
 		}
-		wg.Go(func() {
-			probes, _ := probe(ctx, m)
-			if r, failed := probes.FailedReplication(candidate); failed {
-				failures[i] = fmt.Errorf("%s cannot open a replication connection to %s: %s; %s; or accept that with "+
-					"`pgregent switchover --candidate %[2]s --allow-degraded`", m.Name, candidate, r.Error, r.Remedy)
-			}
-		})
-	}
-	wg.Wait()
+		probes, _ := probe(ctx, m)
+		if r, failed := probes.FailedReplication(candidate); failed {
+			return fmt.Errorf("%s cannot open a replication connection to %s: %s; %s; or accept that with "+
+				"`pgregent switchover --candidate %[2]s --allow-degraded`", m.Name, candidate, r.Error, r.Remedy)
+		}
+		return nil
+	})
 	return cmp.Or(failures...)
 }
 
