@@ -136,9 +136,7 @@ func (r DCSRecovery) checkAllLostMembersNamed(voters []EtcdMember, peers []clust
 	for _, m := range voters {
 		others = append(others, m.Name)
 	}
-	for _, m := range peers {
-		others = append(others, m.Name)
-	}
+	others = append(others, cluster.MemberNames(peers)...)
 	slices.Sort(others)
 	isMissing := func(name string) bool { return !slices.Contains(r.Lost, name) }
 	if len(r.Lost) == 0 || slices.ContainsFunc(others, isMissing) {

@@ -66,10 +66,7 @@ func NewRestore(s State, target, author string, now time.Time) (cluster.Restore,
 	if !hasRunningPrimary(s.Cluster) {
 		return refuseRestore("the cluster has no running primary")
 	}
-	var running []string
-	for _, m := range s.Members {
-		running = append(running, m.Name)
-	}
+	running := cluster.MemberNames(s.Members)
 	if why := planned.WhyTooFewCopies(s.Cluster, running); why != "" {
 		return refuseRestore("%s", why)
 	}

@@ -34,9 +34,7 @@ func StartRollingRestart(ctx context.Context, access Cluster, q api.RollingResta
 			return dcs.Txn{}, err
 		}
 		if q.At.IsZero() {
-			for _, m := range c.Members {
-				r.Members = append(r.Members, m.Name)
-			}
+			r.Members = cluster.MemberNames(c.Members)
 		}
 		status = api.NewRollingRestartStatus(c, r)
 		if q.DryRun {

@@ -100,9 +100,7 @@ func newUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Tim
 		OldSystemID: s.Initialize.SystemID,
 	}
 	u.State = cluster.UpgradePreflight
-	for _, m := range s.Members {
-		u.Members = append(u.Members, m.Name)
-	}
+	u.Members = cluster.MemberNames(s.Members)
 	return u, nil
 }
 

@@ -18,9 +18,7 @@ func (s *Store) MemberNameForApplication(application string) string {
 		return application
 	}
 	names := append(slices.Clone(s.Sync.Standbys), s.Sync.Leader)
-	for _, m := range s.Members {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(s.Members)...)
 	for _, name := range names {
 		if postgres.ApplicationName(name) == application {
 			return name

@@ -17,6 +17,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 const (
@@ -247,9 +248,7 @@ func (f *Mode) nextFilterState(last *filterState) *filterState {
 
 	names := slices.Concat(next.failsafeMembers, slices.Collect(maps.Keys(f.store.Failsafe.Members)))
 	names = append(names, cmp.Or(next.LeaseHolder, f.Self.Name))
-	for _, m := range f.store.Members {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(f.store.Members)...)
 	slices.Sort(names)
 	next.Members = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == f.Self.Name })
 	for _, name := range next.Members {

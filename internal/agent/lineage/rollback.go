@@ -395,9 +395,7 @@ type standbyPosition struct {
 func (r *RollbackDetector) queryStandbyPositions(ctx context.Context) []standbyPosition {
 	metadata, _ := r.lease.Metadata()
 	names := slices.Collect(maps.Keys(metadata.Flushed.ForSystemID(r.Server.Control.SystemID).Members))
-	for _, m := range r.Store.Members {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(r.Store.Members)...)
 	// A member that began to stream after the last renewal and has lost its key since is known only by its slot.
 	for _, slot := range r.Store.Status.RetainSlots {
 		isKnown := func(name string) bool { return slotname.ForMember(name) == slot }

@@ -52,10 +52,7 @@ func PlanRollingRestart(c cluster.Cluster, r cluster.RollingRestart) []cluster.R
 
 // rollingRestartMembers returns the sorted names of the members that take part in r: all that have had a key since it began.
 func rollingRestartMembers(c cluster.Cluster, r cluster.RollingRestart) []string {
-	names := slices.Clone(r.Members)
-	for _, m := range c.Members {
-		names = append(names, m.Name)
-	}
+	names := slices.Concat(r.Members, cluster.MemberNames(c.Members))
 	slices.Sort(names)
 	return slices.Compact(names)
 }

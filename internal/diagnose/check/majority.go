@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/diagnose/forecast"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // EmbeddedDCSRemedy is the remedy for an embedded DCS that cannot be read for an unknown reason. It does not name
@@ -41,9 +42,7 @@ func (e *evaluation) dcsRemedy() string {
 // machines returns the sorted names of all members and voters, including members whose keys have expired.
 func (e *evaluation) machines() []string {
 	names := forecast.MemberAndVoterNames(e.Snapshot)
-	for _, m := range e.clusterState.KnownMembers(true) {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(e.clusterState.KnownMembers(true))...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }

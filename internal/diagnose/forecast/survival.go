@@ -13,9 +13,7 @@ import (
 // MemberAndVoterNames returns the names of the members and of the voters of an embedded DCS, in ascending order.
 func MemberAndVoterNames(snap dcs.Snapshot) []string {
 	names := EmbeddedDCSVoters(snap).Names
-	for _, m := range cluster.FromSnapshot(snap).Members {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(cluster.FromSnapshot(snap).Members)...)
 	slices.Sort(names)
 	return slices.Compact(names)
 }

@@ -159,9 +159,7 @@ func (a *joinAttempt) checkUnique(reg *tokenRegistry) error {
 	conflicts := func(name string) bool { return slotname.ForMember(name) == slotname.ForMember(c.Name) }
 	names := slices.Clone(a.state.Status.RetainSlots)
 	names = slices.AppendSeq(names, maps.Keys(a.state.Failsafe.Members))
-	for _, m := range a.state.Members {
-		names = append(names, m.Name)
-	}
+	names = append(names, cluster.MemberNames(a.state.Members)...)
 	for _, m := range a.cluster.Etcd {
 		names = append(names, m.Name)
 	}

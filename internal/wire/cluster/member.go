@@ -130,3 +130,11 @@ func (m Member) ProblemDetails() (problems []problem.Problem) {
 	}
 	return problems
 }
+
+// MemberNames returns the names of the members in their order.
+func MemberNames(members []Member) (names []string) {
+	for _, m := range members {
+		names = append(names, m.Name)
+	}
+	return names
+}
