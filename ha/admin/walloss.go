@@ -77,8 +77,7 @@ func failoverLoss(s ops.State, candidate string, statuses []api.PollResult) *WAL
 
 // leaderShutDownCleanly reports whether the previous leader released the lease and recorded where its WAL ends.
 func leaderShutDownCleanly(s ops.State) bool {
-	item, _ := s.Snapshot.Item(lease.KeyLease)
-	record, err := lease.ParseRecord(item.Value)
+	record, err := cluster.ReadLeaseRecord(s.Snapshot)
 	if err != nil || record.State != lease.StateReleased {
 		return false
 	}

@@ -223,8 +223,7 @@ func (m DCSMove) moveKeys(ctx context.Context) error {
 // checkLeaseCannotExpire returns an error unless the member holds a lease that cannot expire, and no other member is
 // about to acquire it. A lease that can expire would fence the primary while its agent restarts.
 func (m DCSMove) checkLeaseCannotExpire(from State) error {
-	item, _ := from.Snapshot.Item(lease.KeyLease)
-	record, err := lease.ParseRecord(item.Value)
+	record, err := cluster.ReadLeaseRecord(from.Snapshot)
 	holdsLease := err == nil && record.State == lease.StateHeld && record.Holder == m.Member
 	isLeasePaused := from.Config.Pause && record.Paused
 	hasUnpausedMember := slices.ContainsFunc(from.Members, func(member cluster.Member) bool { return !member.Pause })

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -70,8 +69,7 @@ func NewRestore(s State, target, author string, now time.Time) (cluster.Restore,
 	if why := planned.WhyTooFewCopies(s.Cluster, running); why != "" {
 		return refuseRestore("%s", why)
 	}
-	item, _ := s.Snapshot.Item(lease.KeyLease)
-	record, _ := lease.ParseRecord(item.Value) // Without an epoch, the leader fails the restore.
+	record, _ := cluster.ReadLeaseRecord(s.Snapshot) // Without an epoch, the leader fails the restore.
 	r := cluster.Restore{
 		Operation: cluster.NewOperation(cluster.KindRestore, s.Restore.Key, author, now),
 		Target:    target,

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -87,8 +86,7 @@ func newUpgradeRecord(s State, r api.UpgradeRequest, author string, now time.Tim
 	if err := checkUpgradable(s.Cluster, r.Keep, now); err != nil {
 		return cluster.Upgrade{}, err
 	}
-	item, _ := s.Snapshot.Item(lease.KeyLease)
-	record, _ := lease.ParseRecord(item.Value) // Without an epoch, the leader fails the upgrade.
+	record, _ := cluster.ReadLeaseRecord(s.Snapshot) // Without an epoch, the leader fails the upgrade.
 	u := cluster.Upgrade{
 		Operation:   cluster.NewOperation(cluster.KindUpgrade, s.Upgrade.Key, author, now),
 		To:          r.To,

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/health"
-	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
@@ -47,8 +46,7 @@ func WithServingLeader(snap dcs.Snapshot, statuses []api.PollResult) dcs.Snapsho
 	if _, hasLeaderKey := snap.Item(cluster.KeyLeader); hasLeaderKey || i < 0 {
 		return snap
 	}
-	item, _ := snap.Item(lease.KeyLease)
-	record, _ := lease.ParseRecord(item.Value)
+	record, _ := cluster.ReadLeaseRecord(snap)
 	items := append(slices.Clone(snap.Items), dcs.Item{Key: cluster.KeyLeader, Value: []byte(statuses[i].Member), Session: record.Session})
 	urls := cluster.FromSnapshot(snap).Failsafe.Members
 	for _, a := range statuses {

@@ -117,8 +117,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 
 // describeMissingGrants explains how many grants the leader needs and which are missing.
 func (w *simulation) describeMissingGrants() string {
-	item, _ := w.snap.Item(lease.KeyLease)
-	r, _ := lease.ParseRecord(item.Value)
+	r, _ := cluster.ReadLeaseRecord(w.snap)
 	l := r.FailsafeList()
 	isPresent := func(name string) bool {
 		s := w.survivor(name)

@@ -63,8 +63,7 @@ func (w *simulation) electionRemedies() (all []string) {
 	if p := api.FindUnknownPrimaryProblem(w.beforeFailure, w.statuses...); p.Code != "" { // A failover would be refused.
 		return []string{p.Remedy}
 	}
-	item, _ := w.snap.Item(lease.KeyLease)
-	last, _ := lease.ParseRecord(item.Value)
+	last, _ := cluster.ReadLeaseRecord(w.snap)
 	// These members may have the latest commits, or have votes that a candidate lacks.
 	needed := append([]string{last.Holder, w.beforeFailure.Sync.Leader}, w.beforeFailure.Sync.Standbys...)
 	if slices.ContainsFunc(w.survivors, func(s *simMember) bool { return s.lacksVotes }) {

@@ -85,8 +85,7 @@ func newSimulation(snap dcs.Snapshot, statuses []api.PollResult, lost []string) 
 
 // newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
 func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
-	it, _ := snap.Item(lease.KeyLease)
-	r, err := lease.ParseRecord(it.Value)
+	r, err := cluster.ReadLeaseRecord(snap)
 	metadata, _ := cluster.ParseLeaseMetadata(r.Metadata)
 	s := &simMember{PollResult: a, peer: a.PolicyPeer(m)}
 	s.peer.End.LSN = w.expectedWALEnd(s, metadata.Flushed)

@@ -3,6 +3,9 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/core/lease"
 )
 
 // ParseLeaseMetadata decodes lease metadata. Empty input yields the zero value, and unknown fields are ignored. Malformed input
@@ -16,4 +19,10 @@ func ParseLeaseMetadata(b []byte) (LeaseMetadata, error) {
 		return LeaseMetadata{}, fmt.Errorf("cluster: cannot parse the lease metadata: %w", err)
 	}
 	return n, nil
+}
+
+// ReadLeaseRecord parses the lease record in snap, with the results of [lease.ParseRecord].
+func ReadLeaseRecord(snap dcs.Snapshot) (lease.Record, error) {
+	item, _ := snap.Item(KeyLease)
+	return lease.ParseRecord(item.Value)
 }
