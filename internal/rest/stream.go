@@ -2,7 +2,6 @@ package rest
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,11 +13,7 @@ import (
 // openStream posts request as JSON and returns the body of the response, which the caller must close. The request fails if the
 // member sends nothing for stallTimeout. Any status but 200 is a *ResponseError.
 func (c *Client) openStream(ctx context.Context, apiURL, path string, request any, stallTimeout time.Duration) (io.ReadCloser, error) {
-	url, err := api.EndpointURL(apiURL, path)
-	if err != nil {
-		return nil, err
-	}
-	body, err := json.Marshal(request)
+	url, body, err := api.EncodeRequest(apiURL, path, request)
 	if err != nil {
 		return nil, err
 	}

@@ -72,11 +72,7 @@ func (a *API) awaitVerificationPublished(ctx context.Context, damaged bool) {
 // Verify has a member verify its data, and waits for the result. If the member has access control, the client needs the role
 // operator. Patroni members do not support it.
 func (c *Client) Verify(ctx context.Context, apiURL string, q VerifyRequest) (result postgres.Verification, err error) {
-	u, err := api.EndpointURL(apiURL, verifyPath)
-	if err != nil {
-		return result, err
-	}
-	body, err := json.Marshal(q)
+	u, body, err := api.EncodeRequest(apiURL, verifyPath, q)
 	if err != nil {
 		return result, err
 	}

@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"time"
 
@@ -150,11 +149,7 @@ const statusOK = 200
 // cloned.
 func (m *Member) checkCatalogStreamAccess(ctx context.Context, u cluster.Upgrade) error {
 	leader, _ := m.store.Member(u.Leader)
-	url, err := api.EndpointURL(leader.APIURL, api.UpgradeStreamPath)
-	if err != nil {
-		return err
-	}
-	body, err := json.Marshal(api.UpgradeStreamRequest{})
+	url, body, err := api.EncodeRequest(leader.APIURL, api.UpgradeStreamPath, api.UpgradeStreamRequest{})
 	if err != nil {
 		return err
 	}

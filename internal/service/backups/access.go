@@ -36,11 +36,7 @@ func (a access) openAt(ctx context.Context, at backup.Location) (backup.Reposito
 
 // call sends a request to another member, and decodes its response.
 func (a access) call(ctx context.Context, to cluster.Member, path string, request, response any) error {
-	url, err := api.EndpointURL(to.APIURL, path)
-	if err != nil {
-		return err
-	}
-	body, err := json.Marshal(request)
+	url, body, err := api.EncodeRequest(to.APIURL, path, request)
 	if err != nil {
 		return err
 	}

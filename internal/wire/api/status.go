@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/url"
@@ -262,6 +263,15 @@ func EndpointURL(apiURL, path string) (string, error) {
 		return "", fmt.Errorf("api_url %q is not a URL", apiURL)
 	}
 	return (&url.URL{Scheme: u.Scheme, User: u.User, Host: u.Host, Path: path}).String(), nil
+}
+
+// EncodeRequest returns the URL and the JSON body of a request to path on the member that has apiURL.
+func EncodeRequest(apiURL, path string, request any) (endpoint string, body []byte, err error) {
+	if endpoint, err = EndpointURL(apiURL, path); err != nil {
+		return "", nil, err
+	}
+	body, err = json.Marshal(request)
+	return endpoint, body, err
 }
 
 // HeartbeatInterval returns the time between two heartbeats of the leader for a value of leader_silence_tolerance, whether

@@ -80,11 +80,7 @@ func RequestVote(ctx context.Context, p Poster, apiURL string, q Request, r leas
 
 func sendRequest(ctx context.Context, p Poster, apiURL, path string, q Request) (GrantResponse, error) {
 	q.Version = Version
-	b, err := json.Marshal(q)
-	if err != nil {
-		return GrantResponse{}, err
-	}
-	u, err := api.EndpointURL(apiURL, path)
+	u, b, err := api.EncodeRequest(apiURL, path, q)
 	if err != nil {
 		return GrantResponse{}, err
 	}
