@@ -56,3 +56,11 @@ func ClassifyWriteError(err error) error {
 	}
 	return errors.Join(api.ErrUnavailable, err)
 }
+
+// putIfUnchanged returns a transaction that writes a key, provided that it still has the given version.
+func putIfUnchanged(key string, version dcs.Version, value []byte) dcs.Txn {
+	return dcs.Txn{
+		If:   []dcs.Cond{{Key: key, Version: version}},
+		Then: []dcs.Op{dcs.Put(key, value)},
+	}
+}

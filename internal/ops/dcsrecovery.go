@@ -260,10 +260,7 @@ func (r DCSRecovery) beginNewLeaseIncarnation(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.Cluster.Commit(ctx, dcs.Txn{
-		If:   []dcs.Cond{{Key: lease.KeyLease, Version: item.Version}},
-		Then: []dcs.Op{dcs.Put(lease.KeyLease, value)},
-	})
+	return r.Cluster.Commit(ctx, putIfUnchanged(lease.KeyLease, item.Version, value))
 }
 
 // suspendFailsafe turns failsafe_mode off, and records that in the same transaction.

@@ -17,10 +17,7 @@ import (
 
 // RestoreTxn returns a transaction that writes r, provided that the record is unchanged since r was derived from it.
 func RestoreTxn(r cluster.Restore) dcs.Txn {
-	return dcs.Txn{
-		If:   []dcs.Cond{{Key: cluster.KeyRestore, Version: dcs.Version(r.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyRestore, cluster.EncodeOperation(r))},
-	}
+	return putIfUnchanged(cluster.KeyRestore, dcs.Version(r.Version), cluster.EncodeOperation(r))
 }
 
 // UpdateRestore writes the record of a restore in place that next derives from the content of the DCS, and returns it. An error

@@ -127,10 +127,7 @@ func refusalForFailedWrite(err error) error {
 
 // RollingRestartTxn returns the transaction that writes r, provided that the key still has the version in r.
 func RollingRestartTxn(r cluster.RollingRestart) dcs.Txn {
-	return dcs.Txn{
-		If:   []dcs.Cond{{Key: cluster.KeyRollingRestart, Version: dcs.Version(r.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyRollingRestart, cluster.EncodeOperation(r))},
-	}
+	return putIfUnchanged(cluster.KeyRollingRestart, dcs.Version(r.Version), cluster.EncodeOperation(r))
 }
 
 // WithFailoverKey adds a write of the failover key to txn, provided that the key is still as in c.

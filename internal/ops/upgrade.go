@@ -56,10 +56,7 @@ func tryUpgradeRequest(ctx context.Context, c Cluster, r api.UpgradeRequest, aut
 
 // UpgradeTxn returns a transaction that writes u, provided that the record is unchanged since u was derived from it.
 func UpgradeTxn(u cluster.Upgrade) dcs.Txn {
-	return dcs.Txn{
-		If:   []dcs.Cond{{Key: cluster.KeyUpgrade, Version: dcs.Version(u.Version)}},
-		Then: []dcs.Op{dcs.Put(cluster.KeyUpgrade, cluster.EncodeOperation(u))},
-	}
+	return putIfUnchanged(cluster.KeyUpgrade, dcs.Version(u.Version), cluster.EncodeOperation(u))
 }
 
 // NextUpgradeRecord returns the upgrade record that a valid request leads to, or why the state of the cluster does not
