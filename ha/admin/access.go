@@ -302,11 +302,17 @@ func (c *Client) callMember(ctx context.Context, m cluster.Member, method, path 
 // result unless that is nil.
 func (c *Client) callMemberJSON(ctx context.Context, m cluster.Member, method, path string, body, result any, timeout time.Duration) error {
 	r, err := c.callMember(ctx, m, method, path, body, timeout)
-	if err = cmp.Or(err, r.err()); err != nil || result == nil {
-		return err
+	return decodeResponse(r.text, cmp.Or(err, r.err()), result, "the response of "+m.Name+" is invalid")
+}
+
+// decodeResponse decodes the JSON response to a request into result, unless that is nil. It returns requestErr if the request
+// has failed. ifInvalid begins the message of the error for a response that cannot be decoded.
+func decodeResponse(text string, requestErr error, result any, ifInvalid string) error {
+	if requestErr != nil || result == nil {
+		return requestErr
 	}
-	if err := json.Unmarshal([]byte(r.text), result); err != nil {
-		return newError(ErrOutcomeUnknown, "the response of %s is invalid: %w", m.Name, err)
+	if err := json.Unmarshal([]byte(text), result); err != nil {
+		return newError(ErrOutcomeUnknown, "%s: %w", ifInvalid, err)
 	}
 	return nil
 }

@@ -3,12 +3,12 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/postgres/backup"
@@ -236,10 +236,8 @@ func (c *Client) callBackupLeader(ctx context.Context, method, path string, body
 		if r, ok := errors.AsType[*ResponseError](err); !ok || r.StatusCode != http.StatusConflict || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, backupPollInterval) != nil {
 			return err
-		case <-time.After(backupPollInterval):
 		}
 	}
 }
@@ -272,11 +270,5 @@ func (c *Client) callBackupsOnAnyMember(ctx context.Context, method, path string
 }
 
 func decodeBackupResponse(text string, err error, result any) error {
-	if err != nil || result == nil {
-		return err
-	}
-	if err := json.Unmarshal([]byte(text), result); err != nil {
-		return newError(ErrOutcomeUnknown, "cannot parse the member's response: %w", err)
-	}
-	return nil
+	return decodeResponse(text, err, result, "cannot parse the member's response")
 }

@@ -166,13 +166,8 @@ func (c *Client) editProtected(ctx context.Context, s ops.State, e protected.Edi
 }
 
 func parseProtectedView(text string, err error) (view protected.View, _ error) {
-	if err != nil {
-		return view, err
-	}
-	if err := json.Unmarshal([]byte(text), &view); err != nil {
-		return view, newError(ErrOutcomeUnknown, "invalid response to %s: %w", protected.Path, err)
-	}
-	return view, nil
+	err = decodeResponse(text, err, &view, "invalid response to "+protected.Path)
+	return view, err
 }
 
 // protectedOverrideWarnings returns a warning for each member on which some of p would have no effect.

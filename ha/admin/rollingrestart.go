@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/diagnose/compare"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/rest"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
@@ -156,13 +156,8 @@ func (c *Client) postRollingRestart(ctx context.Context, o RollingRestartOptions
 		c.awaitConfigOnMembers(ctx, s)
 	}
 	text, err := c.callRollingRestart(ctx, s, http.MethodPost, o.body(), o.DryRun, o.Progress)
-	if err != nil {
-		return s, status, err
-	}
-	if err := json.Unmarshal([]byte(text), &status); err != nil {
-		return s, status, newError(ErrOutcomeUnknown, "cannot parse the response to POST %s: %w", rest.RollingRestartPath, err)
-	}
-	return s, status, nil
+	err = decodeResponse(text, err, &status, "cannot parse the response to POST "+rest.RollingRestartPath)
+	return s, status, err
 }
 
 // awaitConfigOnMembers waits until the members that respond have applied the dynamic configuration in s. Right after a change,
@@ -177,10 +172,8 @@ func (c *Client) awaitConfigOnMembers(ctx context.Context, s ops.State) {
 		return agent != nil && agent.ConfigVersion != 0 && agent.ConfigVersion != uint64(s.Cluster.Config.Version)
 	}
 	for slices.ContainsFunc(c.rest.Poll(ctx, s.Cluster.Members), isBehind) {
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, outcomePollInterval) != nil {
 			return
-		case <-time.After(outcomePollInterval):
 		}
 	}
 }

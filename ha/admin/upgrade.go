@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -52,12 +51,9 @@ func (c *Client) Upgrade(ctx context.Context, o UpgradeOptions) (operation.Upgra
 		return operation.UpgradeResult{}, err
 	}
 	body, err := c.requestUpgrade(ctx, http.MethodPost, o.request())
-	if err != nil {
-		return operation.UpgradeResult{}, err
-	}
 	var accepted cluster.Upgrade
-	if err := json.Unmarshal([]byte(body), &accepted); err != nil {
-		return operation.UpgradeResult{}, newError(ErrOutcomeUnknown, "the upgrade was accepted, but the response is invalid: %w", err)
+	if err := decodeResponse(body, err, &accepted, "the upgrade was accepted, but the response is invalid"); err != nil {
+		return operation.UpgradeResult{}, err
 	}
 	return ops.AwaitUpgrade(ctx, opsCluster{c}, accepted.ID, o.Progress.reportStep)
 }
