@@ -5,10 +5,10 @@ package embeddeddcs
 import (
 	"context"
 	"os"
-	"slices"
 
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/internal/config/configfile"
+	"github.com/pgregent/pgregent/internal/config/configfile/etcdsection"
 	"github.com/pgregent/pgregent/internal/embedded"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/security/pki"
@@ -18,20 +18,19 @@ import (
 // connections. Its methods must not run concurrently.
 type Member struct {
 	path    string
-	options admin.LoadOptions // Backends includes the embedded DCS
-	file    *configfile.File  // without the secrets that are stored in other files
-	etcd    *embedded.Config  // nil with an external DCS
+	options admin.LoadOptions
+	file    *configfile.File // without the secrets that are stored in other files
+	etcd    *embedded.Config // nil with an external DCS
 }
 
 // Open reads the configuration file of a member, like [admin.LoadConfig]. It succeeds even if the member's passwords and
 // certificates are lost. The error wraps [admin.ErrInvalid].
 //
-// o.Backends need not include [Backend]. If the member uses an external DCS, operations that read the DCS need its backend.
+// Operations that read the DCS need its backend in o.Backends.
 //
 // Most operations need the member's own file, which the caller must ensure, and an empty o.DCSURL, because a URL hides the member's
 // embedded DCS. Membership, CreateToken and the removal of a member need neither. CreateCA needs only the empty o.DCSURL.
 func Open(path string, o admin.LoadOptions) (*Member, error) {
-	o.Backends = append(slices.Clone(o.Backends), Backend())
 	if o.Environ == nil {
 		o.Environ = os.Environ()
 	}
@@ -47,7 +46,9 @@ func Open(path string, o admin.LoadOptions) (*Member, error) {
 	if err != nil {
 		return nil, withErrorClass(admin.ErrInvalid, err)
 	}
-	return &Member{path: path, options: o, file: f, etcd: embeddedConfig(f.Settings)}, nil
+	// The settings of the embedded DCS are not validated, because a client needs only some.
+	etcd := etcdsection.ParseEmbedded(&configfile.Reader{Section: f.Settings}, f)
+	return &Member{path: path, options: o, file: f, etcd: etcd}, nil
 }
 
 // AdviceIfRemoved says how a member that has learned of its removal from the embedded DCS can be used again. For any other member,
