@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/fileowner"
 )
 
-// PlanBindToMachine returns the plan of [Member.BindToMachine].
+// PlanBindToMachine returns the plan of [Member.BindToMachine]. It has only a warning.
 func (m *Member) PlanBindToMachine(ctx context.Context) (admin.Plan, error) {
 	if m.file.PKI.Dir == "" {
 		return admin.Plan{}, ErrNoPKI
@@ -19,7 +19,6 @@ func (m *Member) PlanBindToMachine(ctx context.Context) (admin.Plan, error) {
 		return admin.Plan{}, err
 	}
 	return admin.Plan{
-		Steps: []string{fmt.Sprintf("bind %s to this machine", m.Name())},
 		Warnings: []string{fmt.Sprintf("If %s also runs elsewhere, or has run since these files were copied, there can be "+
 			"two primaries and commits can be lost.", m.Name())},
 	}, nil

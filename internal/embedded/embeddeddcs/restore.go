@@ -24,18 +24,14 @@ type RestoreResult struct {
 	DCS bool
 }
 
-// PlanRestore returns the plan of [Member.Restore]. It has a warning if the restore would create a new DCS.
+// PlanRestore returns the plan of [Member.Restore]. It has no steps, and a warning if the restore would create a new DCS.
 func (m *Member) PlanRestore(ctx context.Context, b *Backup) (admin.Plan, error) {
 	parts, err := m.partsToRestore(ctx, b)
 	if err != nil {
 		return admin.Plan{}, err
 	}
 	var plan admin.Plan
-	if parts.Secrets {
-		plan.Steps = append(plan.Steps, "restore the CA, the passwords and the member's certificate in "+m.file.PKI.Dir)
-	}
 	if parts.DCS {
-		plan.Steps = append(plan.Steps, fmt.Sprintf("make %s the only voter of a new DCS with the backup's keys", m.Name()))
 		plan.Warnings = []string{fmt.Sprintf("This creates a new DCS on %s. If another member runs on the old one, there "+
 			"can be two primaries.", m.Name())}
 	}
