@@ -206,12 +206,7 @@ func (d *daemon) clusterInfoForJoin(ctx context.Context) (join.ClusterInfo, erro
 }
 
 func listEtcdMembersForJoin(ctx context.Context, c embedded.Config) (described []join.EtcdMember, err error) {
-	client, err := embedded.Dial(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = client.Close() }()
-	members, err := client.Members(ctx)
+	members, err := embedded.MembersAt(ctx, c, embedded.Endpoints(c))
 	address := func(urls []string) string {
 		if len(urls) == 0 {
 			return ""

@@ -163,7 +163,12 @@ func (ms Members) QueryHealth(ctx context.Context, c Config) {
 func currentMembers(ctx context.Context, c Config) (Members, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	client, err := Dial(ctx, c)
+	return MembersAt(ctx, c, Endpoints(c))
+}
+
+// MembersAt returns the members according to the first voter at urls that has a quorum.
+func MembersAt(ctx context.Context, c Config, urls []string) (Members, error) {
+	client, err := DialURLs(ctx, c, urls)
 	if err != nil {
 		return nil, err
 	}

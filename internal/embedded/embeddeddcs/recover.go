@@ -108,12 +108,7 @@ func (l localEtcd) RestartAsOnlyVoter(ctx context.Context) error {
 // CheckOnlyVoter implements ops.SurvivingMachine.
 func (l localEtcd) CheckOnlyVoter(ctx context.Context) error {
 	e := *l.member.etcd
-	client, err := embedded.DialURLs(ctx, e, []string{e.ClientURL()})
-	if err != nil {
-		return withEtcdLogHint(e, err)
-	}
-	defer func() { _ = client.Close() }()
-	members, err := client.Members(ctx)
+	members, err := embedded.MembersAt(ctx, e, []string{e.ClientURL()})
 	if err != nil {
 		return withEtcdLogHint(e, err)
 	}
