@@ -89,10 +89,7 @@ func (a *API) getCopies(x *exchange) *textResponse {
 		return noCopies
 	}
 	list, err := a.services.Copies.List(x.req.Context(), x.query().Get("id"))
-	if err != nil {
-		return failoverErrorResponse(err)
-	}
-	return x.writeJSON(list)
+	return x.writeResult(http.StatusOK, list, err)
 }
 
 func (a *API) postCopies(x *exchange) *textResponse {
@@ -105,10 +102,7 @@ func (a *API) postCopies(x *exchange) *textResponse {
 		return noCopies
 	}
 	accepted, err := a.services.Copies.Start(x.req.Context(), r)
-	if err != nil {
-		return failoverErrorResponse(err)
-	}
-	return x.writeJSONWithCode(http.StatusAccepted, accepted)
+	return x.writeResult(http.StatusAccepted, accepted, err)
 }
 
 func (a *API) patchCopies(x *exchange) *textResponse {
@@ -121,10 +115,7 @@ func (a *API) patchCopies(x *exchange) *textResponse {
 		return noCopies
 	}
 	claimed, err := a.services.Copies.Claim(x.req.Context(), claim)
-	if err != nil {
-		return failoverErrorResponse(err)
-	}
-	return x.writeJSON(claimed)
+	return x.writeResult(http.StatusOK, claimed, err)
 }
 
 func (a *API) deleteCopies(x *exchange) *textResponse {

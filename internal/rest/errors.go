@@ -21,3 +21,11 @@ func failoverErrorResponse(err error) *textResponse {
 	}
 	return &textResponse{code, err.Error()}
 }
+
+// writeResult responds with the error of an operation, or else with the status code and its result as JSON.
+func (x *exchange) writeResult(code int, result any, err error) *textResponse {
+	if err != nil {
+		return failoverErrorResponse(err)
+	}
+	return x.writeJSONWithCode(code, result)
+}

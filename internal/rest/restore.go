@@ -99,8 +99,5 @@ func (a *API) deleteRestore(x *exchange) *textResponse {
 		return rejection
 	}
 	r, err := a.services.InPlace.Cancel(x.req.Context(), x.describeCaller())
-	if err != nil {
-		return failoverErrorResponse(err)
-	}
-	return x.writeJSONWithCode(http.StatusAccepted, r)
+	return x.writeResult(http.StatusAccepted, r, err)
 }

@@ -57,10 +57,7 @@ func (a *API) requestUpgrade(x *exchange, r api.UpgradeRequest) *textResponse {
 	ctx, cancel := context.WithTimeout(x.req.Context(), dcsTimeout)
 	defer cancel()
 	u, err := ops.RequestUpgrade(ctx, a.node, r, x.describeCaller(), time.Now)
-	if err != nil {
-		return failoverErrorResponse(err)
-	}
-	return x.writeJSONWithCode(http.StatusAccepted, x.upgradeVisibleToCaller(u))
+	return x.writeResult(http.StatusAccepted, x.upgradeVisibleToCaller(u), err)
 }
 
 // upgradeVisibleToCaller returns the record as the caller may see it. The author names a user of the API.
