@@ -194,7 +194,7 @@ func (c *Copier) complete(ctx context.Context, in *instance) error {
 	}
 	if in.record.Purpose != feature.PurposeTest {
 		// The restartpoint removes replayed WAL. For a restore in place, it would otherwise be created during the outage.
-		conn, err := s.connectToAnyDatabase(ctx)
+		conn, err := s.connectOrUseTemplate(ctx, s.database)
 		if err != nil {
 			return err
 		}

@@ -29,12 +29,7 @@ FROM pg_database`
 func (s *server) databaseStates(ctx context.Context) (states []databaseState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 	defer cancel()
-	conn, err := s.connectToAnyDatabase(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer pgsql.Close(conn)
-	err = pgsql.QueryJSON(ctx, conn, &states, databaseStatesSQL)
+	err = pgsql.Connector(s.connectOrUseTemplate).QueryJSON(ctx, s.database, &states, databaseStatesSQL)
 	return states, err
 }
 

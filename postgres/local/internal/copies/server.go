@@ -222,9 +222,9 @@ func (s *server) connectAs(ctx context.Context, user, database string, settings 
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-// connectToAnyDatabase connects to the member's database, or to template1 if that one is missing or invalid in the copy.
-func (s *server) connectToAnyDatabase(ctx context.Context) (*pgconn.PgConn, error) {
-	conn, err := s.connect(ctx, s.database)
+// connectOrUseTemplate connects to a database, or to template1 if that one is missing or invalid in the copy.
+func (s *server) connectOrUseTemplate(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	conn, err := s.connect(ctx, database)
 	if pgsql.IsMissingDatabase(err) || isClosedDatabase(err) {
 		return s.connect(ctx, "template1")
 	}
@@ -293,7 +293,7 @@ func (s *server) awaitReplay(ctx context.Context, lsn wal.LSN) error {
 		ctx, cancel := context.WithTimeout(ctx, pgclient.QueryTimeout)
 		defer cancel()
 		if conn == nil || conn.IsClosed() {
-			conn, err = s.connectToAnyDatabase(ctx)
+			conn, err = s.connectOrUseTemplate(ctx, s.database)
 		}
 		if pgsql.SQLState(err) == "28000" {
 			return false, fmt.Errorf("neither the member's superuser nor that of initdb can log in to the copy: %w", err)

@@ -88,13 +88,8 @@ const (
 
 // runAmcheck checks all tables and B-tree indexes.
 func (c *Copier) runAmcheck(ctx context.Context, s *server) (findings []string, err error) {
-	conn, err := s.connectToAnyDatabase(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer pgsql.Close(conn)
 	var databases []string
-	if err := pgsql.QueryJSON(ctx, conn, &databases, databasesSQL); err != nil {
+	if err := pgsql.Connector(s.connectOrUseTemplate).QueryJSON(ctx, s.database, &databases, databasesSQL); err != nil {
 		return nil, err
 	}
 	for _, database := range databases {

@@ -117,3 +117,14 @@ func (cl *Client) ConnectLocalWithoutFallback(ctx context.Context, database stri
 	}
 	return conn, nil
 }
+
+// LocalConnector opens superuser sessions with the given settings on the member's running server. An empty name selects the
+// agent's database, with the fallback of ConnectLocal.
+func (cl *Client) LocalConnector(params map[string]string) pgsql.Connector {
+	return func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+		if database == "" {
+			return cl.ConnectLocal(ctx, params)
+		}
+		return cl.ConnectLocalWithoutFallback(ctx, database, params)
+	}
+}

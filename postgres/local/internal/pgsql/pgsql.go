@@ -120,3 +120,29 @@ func SQLState(err error) string {
 
 // IsMissingDatabase reports whether a login failed because its database does not exist.
 func IsMissingDatabase(err error) bool { return SQLState(err) == "3D000" }
+
+// Connector opens a session in a database.
+type Connector func(ctx context.Context, database string) (*pgconn.PgConn, error)
+
+// WithSession calls f with a new session in a database.
+func (connect Connector) WithSession(ctx context.Context, database string, f func(*pgconn.PgConn) error) error {
+	conn, err := connect(ctx, database)
+	if err != nil {
+		return err
+	}
+	defer Close(conn)
+	return f(conn)
+}
+
+// Exec runs statements in a new session.
+func (connect Connector) Exec(ctx context.Context, database, sql string) error {
+	return connect.WithSession(ctx, database, func(conn *pgconn.PgConn) error { return Exec(ctx, conn, sql) })
+}
+
+// QueryJSON runs a query that returns one JSON value in a new session, and decodes that into result. NULL leaves result
+// unchanged.
+func (connect Connector) QueryJSON(ctx context.Context, database string, result any, sql string) error {
+	return connect.WithSession(ctx, database, func(conn *pgconn.PgConn) error {
+		return QueryJSON(ctx, conn, result, sql)
+	})
+}

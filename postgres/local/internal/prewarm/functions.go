@@ -154,16 +154,10 @@ func (w *Warmer) dropLeftoverFunctions(ctx context.Context, conn *pgconn.PgConn)
 		return err
 	}
 	for _, database := range databases {
-		other, err := w.connect(ctx, database)
-		if isRejectedByHBA(err) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		err = loadFunction.dropAllInstances(ctx, other)
-		pgsql.Close(other)
-		if err != nil {
+		err := pgsql.Connector(w.connect).WithSession(ctx, database, func(other *pgconn.PgConn) error {
+			return loadFunction.dropAllInstances(ctx, other)
+		})
+		if err != nil && !isRejectedByHBA(err) {
 			return err
 		}
 	}

@@ -203,11 +203,6 @@ func (m *monitor) databaseDependencies(ctx context.Context, databases []string, 
 }
 
 func (m *monitor) queryDatabaseDependencies(ctx context.Context, name string) (uses []feature.Dependency, _ error) {
-	conn, err := m.Client.ConnectLocalWithoutFallback(ctx, name, sessionSettingsForProfile())
-	if err != nil {
-		return nil, err
-	}
-	defer pgsql.Close(conn)
-	err = pgsql.QueryJSON(ctx, conn, &uses, dependenciesSQL)
+	err := m.Client.LocalConnector(sessionSettingsForProfile()).QueryJSON(ctx, name, &uses, dependenciesSQL)
 	return uses, err
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/pghba"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // PostgreSQL does not show the pg_hba rules that it has loaded: pg_hba_file_rules reads the file. They are therefore inferred
@@ -191,13 +190,8 @@ func (m *Manager) checkHBALoad(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, hbaLoadTimeout)
 	defer cancel()
 	before := m.hba.file
-	conn, err := m.client.ConnectLocal(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer pgsql.Close(conn)
 	var load hbaLoad
-	if err := pgsql.QueryJSON(ctx, conn, &load, hbaLoadSQL); err != nil {
+	if err := m.client.LocalConnector(nil).QueryJSON(ctx, "", &load, hbaLoadSQL); err != nil {
 		return err
 	}
 	if load.Path != m.hbaPath { // The earlier reads may have been of another file.

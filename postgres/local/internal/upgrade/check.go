@@ -158,12 +158,12 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 		}
 	}
 	if len(inv.slots) > 0 { // see advanceIfIdle
-		if err := connector(u.connectToRunningServer).exec(ctx, "", "LOAD 'test_decoding'"); isStatementError(err) {
+		if err := u.Client.LocalConnector(nil).Exec(ctx, "", "LOAD 'test_decoding'"); isStatementError(err) {
 			blockers = append(blockers, fmt.Sprintf("draining logical slots needs test_decoding (%v): install the contrib "+
 				"modules of the current version", err))
 		}
 	}
-	if _, err := querySubscriptions(ctx, u.connectToRunningServer); errors.Is(err, errSynchronizing) {
+	if _, err := querySubscriptions(ctx, u.Client.LocalConnector(nil)); errors.Is(err, errSynchronizing) {
 		blockers = append(blockers, err.Error())
 	} else if err != nil {
 		return nil, nil, err

@@ -40,13 +40,13 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p oldClusterInfo, in
 		return 0, []string{fmt.Sprintf("PostgreSQL %d cannot create a cluster like this one: %v", l.to, err)}, nil
 	}
 	began := time.Now()
-	err = s.withTemporaryServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
+	err = s.withTemporaryServer(ctx, l.newCluster(), func(pgsql.Connector) error { return nil }, "-c", "hba_file="+inv.HBAFile)
 	if err != nil {
 		why := strings.ReplaceAll(err.Error(), s.dir+"/", "a copy of ")
 		return 0, []string{why + ": change the configuration so that it suits both versions"}, nil
 	}
 	restart := time.Since(began)
-	err = s.withTemporaryServer(ctx, l.newCluster(), func(connect connector) error {
+	err = s.withTemporaryServer(ctx, l.newCluster(), func(connect pgsql.Connector) error {
 		blockers, err = findMissingModules(ctx, connect, inv, l)
 		return err
 	})
@@ -86,9 +86,9 @@ func predictOutage(dryRun, restart time.Duration, hasSlots bool) time.Duration {
 }
 
 // findMissingModules starts a temporary server of the new version, and returns the extensions and libraries that it lacks.
-func findMissingModules(ctx context.Context, connect connector, inv serverInventory, l layout) (blockers []string, err error) {
+func findMissingModules(ctx context.Context, connect pgsql.Connector, inv serverInventory, l layout) (blockers []string, err error) {
 	var available []string
-	if err := connect.queryJSON(ctx, "", "SELECT json_agg(name) FROM pg_available_extensions", &available); err != nil {
+	if err := connect.QueryJSON(ctx, "", &available, "SELECT json_agg(name) FROM pg_available_extensions"); err != nil {
 		return nil, err
 	}
 	for _, name := range inv.extensions {
@@ -97,7 +97,7 @@ func findMissingModules(ctx context.Context, connect connector, inv serverInvent
 		}
 	}
 	// One session loads them in the order of their names, like pg_upgrade, because some need an earlier one.
-	err = connect.withSession(ctx, "", func(conn *pgconn.PgConn) error {
+	err = connect.WithSession(ctx, "", func(conn *pgconn.PgConn) error {
 		for _, name := range inv.libraries {
 			var refused *pgconn.PgError
 			if err := pgsql.Exec(ctx, conn, "LOAD "+pgsql.QuoteLiteral(name)); errors.As(err, &refused) {
@@ -152,7 +152,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 	if err != nil {
 		return err
 	}
-	return s.withTemporaryServer(ctx, c, func(connect connector) error {
+	return s.withTemporaryServer(ctx, c, func(connect pgsql.Connector) error {
 		env := []string{pgclient.PGOptionsEnv(pgclient.SessionSettings(c.major))} // the dump restores the settings of databases
 		_, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(c.binDir, "psql"), Env: env, Args: []string{
 			"--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse", "--output=" + os.DevNull,
@@ -164,7 +164,7 @@ func (u *Upgrader) copySchema(ctx context.Context, s *sandbox, c cluster, dumpFi
 		}
 		// The dump sets the freeze horizons of the running server, but the control file is that of a new cluster. From
 		// version 19, pg_upgrade refuses a database whose horizon is older than the control file's.
-		return connect.exec(ctx, "", "UPDATE pg_database SET datfrozenxid = oldest_xid, datminmxid = oldest_multi_xid "+
+		return connect.Exec(ctx, "", "UPDATE pg_database SET datfrozenxid = oldest_xid, datminmxid = oldest_multi_xid "+
 			"FROM pg_control_checkpoint()")
 	})
 }

@@ -44,8 +44,8 @@ const databaseInventorySQL = `SELECT json_build_object(
 		WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r' AND relname <> 'pg_largeobject'))`
 
 func (u *Upgrader) takeInventory(ctx context.Context) (inv serverInventory, err error) {
-	connect := connector(u.connectToRunningServer)
-	if err := connect.queryJSON(ctx, "", inventorySQL, &inv); err != nil {
+	connect := u.Client.LocalConnector(nil)
+	if err := connect.QueryJSON(ctx, "", &inv, inventorySQL); err != nil {
 		return inv, fmt.Errorf("list the databases: %w", err)
 	}
 	for _, database := range inv.Databases {
@@ -53,7 +53,7 @@ func (u *Upgrader) takeInventory(ctx context.Context) (inv serverInventory, err 
 			Extensions, Libraries []string
 			Size                  uint64
 		}
-		if err := connect.queryJSON(ctx, database, databaseInventorySQL, &found); err != nil {
+		if err := connect.QueryJSON(ctx, database, &found, databaseInventorySQL); err != nil {
 			return inv, fmt.Errorf("list the extensions of database %s: %w", database, err)
 		}
 		inv.extensions = append(inv.extensions, found.Extensions...)

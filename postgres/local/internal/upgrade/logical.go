@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
 // firstMajorKeepingLogicalState is the first old version whose logical slots and subscription state pg_upgrade carries
@@ -25,7 +27,7 @@ func (u *Upgrader) drainAndReadLogicalState(ctx context.Context, s *sandbox, old
 		return state, nil
 	}
 	maxSlots, _ := strconv.Atoi(s.oldInfo.ProtectedSettings["max_replication_slots"])
-	err := s.withTemporaryServer(ctx, old, func(connect connector) error {
+	err := s.withTemporaryServer(ctx, old, func(connect pgsql.Connector) error {
 		slots, err := u.advanceIdleSlots(ctx, connect)
 		if err != nil || !lost {
 			return err
@@ -42,7 +44,7 @@ func (state logicalReplicationState) restore(ctx context.Context, s *sandbox, c 
 	if len(state.slots)+len(state.subscriptions) == 0 {
 		return nil
 	}
-	return s.withTemporaryServer(ctx, c, func(connect connector) error {
+	return s.withTemporaryServer(ctx, c, func(connect pgsql.Connector) error {
 		for _, sub := range state.subscriptions {
 			if err := sub.restore(ctx, connect); err != nil {
 				return fmt.Errorf("restore the state of subscription %s: %w", sub.Name, err)

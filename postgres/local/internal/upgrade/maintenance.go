@@ -22,14 +22,14 @@ import (
 // RunPostUpgradeMaintenance implements feature.Upgrader. The steps are in the order of their urgency.
 func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []string, err error) {
 	defer fsutil.WrapError(&err, "finish upgrade")
-	connect := connector(u.connectToRunningServer)
+	connect := u.Client.LocalConnector(nil)
 	var server struct {
 		InRecovery bool     `json:"in_recovery"`
 		Archive    string   `json:"archive"`
 		Databases  []string `json:"databases"`
 	}
-	err = connect.queryJSON(ctx, "", `SELECT json_build_object('in_recovery', pg_is_in_recovery(),
-		'archive', current_setting('archive_command'), 'databases', (`+databasesSQL+"))", &server)
+	err = connect.QueryJSON(ctx, "", &server, `SELECT json_build_object('in_recovery', pg_is_in_recovery(),
+		'archive', current_setting('archive_command'), 'databases', (`+databasesSQL+"))")
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []st
 		return warnings, err
 	}
 	for _, s := range statements {
-		err := connect.withSession(ctx, s.database, func(conn *pgconn.PgConn) error {
+		err := connect.WithSession(ctx, s.database, func(conn *pgconn.PgConn) error {
 			if err := pgsql.Exec(ctx, conn, s.settings); err != nil {
 				return err
 			}
@@ -75,7 +75,7 @@ type postUpgradeStatement struct {
 
 // postUpgradeStatements returns the statements that collect statistics and update extensions, and a warning for each update
 // that is left to the operator.
-func postUpgradeStatements(ctx context.Context, connect connector, databases []string,
+func postUpgradeStatements(ctx context.Context, connect pgsql.Connector, databases []string,
 	major int) (_ []postUpgradeStatement, warnings []string, _ error) {
 	var rough, updates, full []postUpgradeStatement
 	for _, database := range databases {
@@ -84,7 +84,7 @@ func postUpgradeStatements(ctx context.Context, connect connector, databases []s
 			rough = append(rough, postUpgradeStatement{database, "SET default_statistics_target = 1; SET vacuum_cost_delay = 0", "ANALYZE"})
 		}
 		var outdated []outdatedExtension
-		if err := connect.queryJSON(ctx, database, outdatedExtensionsSQL, &outdated); err != nil {
+		if err := connect.QueryJSON(ctx, database, &outdated, outdatedExtensionsSQL); err != nil {
 			return nil, nil, fmt.Errorf("list the extensions of database %s: %w", database, err)
 		}
 		for _, extension := range outdated {

@@ -56,7 +56,7 @@ func (u *Upgrader) queryOldClusterInfo(ctx context.Context) (oldClusterInfo, err
 		names = append(names, pgsql.QuoteLiteral(p.Name))
 	}
 	var p oldClusterInfo
-	if err := connector(u.connectToRunningServer).queryJSON(ctx, "", fmt.Sprintf(oldClusterInfoSQL, strings.Join(names, ",")), &p); err != nil {
+	if err := u.Client.LocalConnector(nil).QueryJSON(ctx, "", &p, fmt.Sprintf(oldClusterInfoSQL, strings.Join(names, ","))); err != nil {
 		return p, fmt.Errorf("query the settings of the old cluster: %w", err)
 	}
 	if p.InstallUser == "" {

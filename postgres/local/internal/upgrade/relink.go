@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -249,7 +250,7 @@ func (u *Upgrader) initializeAsStandby(ctx context.Context, l layout, p oldClust
 		return err
 	}
 	defer s.close()
-	if err := s.withTemporaryServer(ctx, l.newCluster(), func(connector) error { return nil }, "-c", "hot_standby=off"); err != nil {
+	if err := s.withTemporaryServer(ctx, l.newCluster(), func(pgsql.Connector) error { return nil }, "-c", "hot_standby=off"); err != nil {
 		return err
 	}
 	control, err := datadir.ReadControl(l.newDir())

@@ -22,6 +22,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 	"github.com/pgregent/pgregent/postgres/local/internal/serverlog"
 )
@@ -148,7 +149,7 @@ func (s *sandbox) connect(ctx context.Context, c cluster, database string) (*pgc
 
 // withTemporaryServer runs a temporary server on the cluster c in binary upgrade mode while it calls f. options are
 // added to its command line. The server is shut down cleanly, even if ctx has ended.
-func (s *sandbox) withTemporaryServer(ctx context.Context, c cluster, f func(connector) error, options ...string) error {
+func (s *sandbox) withTemporaryServer(ctx context.Context, c cluster, f func(pgsql.Connector) error, options ...string) error {
 	args := slices.Concat([]string{"-D", c.dataDir, "-b"}, s.serverOptions(c), options)
 	connect := func(ctx context.Context, database string) (*pgconn.PgConn, error) { return s.connect(ctx, c, database) }
 	// Remove the postmaster.pid of a killed server, which would be mistaken for that of the server started here.

@@ -27,10 +27,10 @@ type logicalSlot struct {
 	WALStatus string `json:"wal_status"`
 }
 
-func queryLogicalSlots(ctx context.Context, connect connector) ([]logicalSlot, error) {
+func queryLogicalSlots(ctx context.Context, connect pgsql.Connector) ([]logicalSlot, error) {
 	var slots []logicalSlot
-	err := connect.queryJSON(ctx, "", `SELECT json_agg(s ORDER BY slot_name) FROM pg_replication_slots s
-		WHERE slot_type = 'logical' AND NOT temporary`, &slots)
+	err := connect.QueryJSON(ctx, "", &slots, `SELECT json_agg(s ORDER BY slot_name) FROM pg_replication_slots s
+		WHERE slot_type = 'logical' AND NOT temporary`)
 	if err != nil {
 		return nil, fmt.Errorf("query the logical slots: %w", err)
 	}
@@ -51,7 +51,7 @@ func mayHaveLogicalSlots(dataDir string) bool {
 // does not save when it shuts down.
 func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 	defer fsutil.WrapError(&err, "drain logical slots")
-	return connector(u.connectToRunningServer).withSession(ctx, "", func(conn *pgconn.PgConn) error {
+	return u.Client.LocalConnector(nil).WithSession(ctx, "", func(conn *pgconn.PgConn) error {
 		end, err := pgsql.QueryText(ctx, conn, "SELECT pg_current_wal_flush_lsn()")
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (u *Upgrader) DrainSlots(ctx context.Context) (err error) {
 // advanceIdleSlots moves every logical slot of a temporary server to the end of the WAL, and returns the slots. It
 // fails if that would skip a change. This is needed because pg_upgrade fails if a logical slot has unread WAL, even if
 // that WAL holds only an ANALYZE or a rollback in another database.
-func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]logicalSlot, error) {
+func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect pgsql.Connector) ([]logicalSlot, error) {
 	slots, err := queryLogicalSlots(ctx, connect)
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (u *Upgrader) advanceIdleSlots(ctx context.Context, connect connector) ([]l
 	confirmed := u.confirmed
 	u.mu.Unlock()
 	for _, slot := range slots {
-		err := connect.withSession(ctx, slot.Database, func(conn *pgconn.PgConn) error {
+		err := connect.WithSession(ctx, slot.Database, func(conn *pgconn.PgConn) error {
 			return slot.advanceIfIdle(ctx, conn, cmp.Or(confirmed[slot.Name], "0/0"))
 		})
 		if err != nil {
@@ -131,10 +131,10 @@ func (slot logicalSlot) advanceIfIdle(ctx context.Context, conn *pgconn.PgConn, 
 }
 
 // create creates the slot at the end of the WAL. failover requires version 17.
-func (slot logicalSlot) create(ctx context.Context, connect connector, failover bool) error {
+func (slot logicalSlot) create(ctx context.Context, connect pgsql.Connector, failover bool) error {
 	args := fmt.Sprintf("%s, %s, twophase => %t", pgsql.QuoteLiteral(slot.Name), pgsql.QuoteLiteral(slot.Plugin), slot.TwoPhase)
 	if failover {
 		args += ", failover => true"
 	}
-	return connect.exec(ctx, slot.Database, "SELECT pg_create_logical_replication_slot("+args+")")
+	return connect.Exec(ctx, slot.Database, "SELECT pg_create_logical_replication_slot("+args+")")
 }

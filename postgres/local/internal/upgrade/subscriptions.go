@@ -41,20 +41,20 @@ func mayHaveSubscriptions(dataDir string) bool {
 
 // querySubscriptions returns all subscriptions. It fails if a table is in the middle of its initial synchronization,
 // whose slot and origin are not carried over.
-func querySubscriptions(ctx context.Context, connect connector) ([]subscription, error) {
+func querySubscriptions(ctx context.Context, connect pgsql.Connector) ([]subscription, error) {
 	var all []subscription
-	err := connect.queryJSON(ctx, "", `SELECT json_agg(json_build_object('name', subname, 'database', datname,
+	err := connect.QueryJSON(ctx, "", &all, `SELECT json_agg(json_build_object('name', subname, 'database', datname,
 			'enabled', subenabled, 'applied', nullif(o.remote_lsn, '0/0')) ORDER BY s.oid)
 		FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid
-			LEFT JOIN pg_replication_origin_status o ON o.external_id = 'pg_' || s.oid`, &all)
+			LEFT JOIN pg_replication_origin_status o ON o.external_id = 'pg_' || s.oid`)
 	if err != nil {
 		return nil, fmt.Errorf("query the subscriptions: %w", err)
 	}
 	for i := range all {
 		sub := &all[i]
-		err := connect.queryJSON(ctx, sub.Database, `SELECT json_object_agg(srrelid,
+		err := connect.QueryJSON(ctx, sub.Database, &sub.Tables, `SELECT json_object_agg(srrelid,
 				json_build_object('state', srsubstate, 'lsn', srsublsn))
-			FROM pg_subscription_rel WHERE srsubid = `+sub.oidSQL(), &sub.Tables)
+			FROM pg_subscription_rel WHERE srsubid = `+sub.oidSQL())
 		if err != nil {
 			return nil, fmt.Errorf("query the tables of subscription %s: %w", sub.Name, err)
 		}
@@ -77,7 +77,7 @@ func (sub subscription) oidSQL() string {
 }
 
 // restore restores the subscription's state in a temporary server of the new cluster, which runs no apply workers.
-func (sub subscription) restore(ctx context.Context, connect connector) error {
+func (sub subscription) restore(ctx context.Context, connect pgsql.Connector) error {
 	var sql strings.Builder
 	for _, oid := range slices.Sorted(maps.Keys(sub.Tables)) {
 		table := sub.Tables[oid]
@@ -91,5 +91,5 @@ func (sub subscription) restore(ctx context.Context, connect connector) error {
 	if sub.Enabled {
 		fmt.Fprintf(&sql, "ALTER SUBSCRIPTION %s ENABLE;\n", pgsql.QuoteIdent(sub.Name))
 	}
-	return connect.exec(ctx, sub.Database, sql.String())
+	return connect.Exec(ctx, sub.Database, sql.String())
 }
