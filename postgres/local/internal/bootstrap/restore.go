@@ -47,12 +47,7 @@ func (b *Bootstrapper) fillFromBackup(ctx context.Context, m postgres.Method, pr
 	if err := errors.Join(b.cloner.RemoveStagingLeftovers(), b.dir.WriteMarker(datadir.InitdbMarker, markerFromBackup)); err != nil {
 		return err
 	}
-	report := func(p postgres.Progress) {
-		if p.Method = m.Name; progress != nil {
-			progress(p)
-		}
-	}
-	report(postgres.Progress{})
+	report := programs.StartProgressStep(postgres.Progress{Method: m.Name}, progress)
 	external, err := restore(ownConfig, report)
 	if err == nil {
 		err = errors.Join(b.cloner.SwapExternalDirs(external, b.dir.Path), datadir.WriteStandbySignal(b.dir.Path, ""))

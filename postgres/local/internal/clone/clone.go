@@ -108,13 +108,7 @@ func (cl *Cloner) cloneWithFallback(ctx context.Context, from postgres.Source, p
 	err := errors.New("no source server is available, and no method in create_replica_methods has no_leader set")
 	failed := ""
 	for i, m := range cloneMethodsFor(from) {
-		report := func(p postgres.Progress) {
-			if progress != nil {
-				p.Method, p.Failed = m.Name, failed
-				progress(p)
-			}
-		}
-		report(postgres.Progress{})
+		report := programs.StartProgressStep(postgres.Progress{Method: m.Name, Failed: failed}, progress)
 		if err = cl.cloneWithMethod(ctx, m, from, report); err == nil {
 			return nil
 		}

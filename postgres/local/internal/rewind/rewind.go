@@ -131,7 +131,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 		if !slices.ContainsFunc(losses, func(l lostFile) bool { return l.isRelation }) {
 			r.log.InfoContext(ctx, "taking a base backup because it is expected to be faster than pg_rewind", "source", from.Name)
 			return r.preserveFilesDuring(ctx, losses, logDir, func() error {
-				return r.cloner.ReplaceWithBaseBackup(ctx, from, startProgressStep("basebackup", progress))
+				return r.cloner.ReplaceWithBaseBackup(ctx, from, programs.StartProgressStep(postgres.Progress{Method: "basebackup"}, progress))
 			})
 		}
 	}
@@ -170,18 +170,6 @@ func (r *Rewinder) canUseBaseBackupInstead(ctx context.Context, from postgres.So
 		return false
 	}
 	return true
-}
-
-// startProgressStep reports that a step has started, and returns the function that reports its progress. progress may be nil.
-func startProgressStep(name string, progress func(postgres.Progress)) func(postgres.Progress) {
-	if progress == nil {
-		return nil
-	}
-	progress(postgres.Progress{Method: name})
-	return func(p postgres.Progress) {
-		p.Method = name
-		progress(p)
-	}
 }
 
 // checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
@@ -281,7 +269,7 @@ func (r *Rewinder) recoverFromCrash(ctx context.Context, c datadir.Control, end 
 	if err := r.dir.SetStandbySignal(false); err != nil {
 		return err
 	}
-	startProgressStep("crash recovery", progress)
+	programs.StartProgressStep(postgres.Progress{Method: "crash recovery"}, progress)
 	err := r.recoverSingleUser(ctx)
 	if err == nil && c.State == postgres.ControlInProduction {
 		if err = r.checkCrashRecoveryReached(end); err != nil {
@@ -312,12 +300,10 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	args = append(args, r.archiveFetchOptions(ctx)...)
 	args = append(args, r.cfg.RewindOptions...)
 	writing := false
-	readProgress := programs.NewProgressParser(startProgressStep("pg_rewind", progress))
+	readProgress := programs.NewProgressParser(programs.StartProgressStep(postgres.Progress{Method: "pg_rewind"}, progress))
 	onLine := func(line string) {
 		writing = writing || strings.Contains(line, "need to copy")
-		if readProgress != nil {
-			readProgress(line)
-		}
+		readProgress(line)
 	}
 	// Safety: pg_rewind replaces standby.signal and the start block with the source's files, and the source may have neither.
 	// Manual starts therefore fail until standby.signal is durable again, and for good if the rewind is interrupted.
