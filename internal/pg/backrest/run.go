@@ -86,7 +86,7 @@ func Run(ctx context.Context, in Invocation) ([]byte, error) {
 	cmd.Dir = "/"
 	cmd.Env = append(environment(os.Environ(), in.IsUserManaged), in.Env...)
 	cmd.Stdout = &stdout
-	cmd.Stderr = &lineWriter{onLine: func(line string) {
+	cmd.Stderr = &osproc.LineWriter{Terminators: "\n", OnLine: func(line string) {
 		// Only the last error matters, and a backup can print a warning for every file.
 		if strings.HasPrefix(line, "WARN") && !strings.HasPrefix(stderr.String(), "ERROR") {
 			stderr.Reset()
@@ -99,7 +99,7 @@ func Run(ctx context.Context, in Invocation) ([]byte, error) {
 		}
 	}}
 	if in.OnLine != nil {
-		cmd.Stdout = &lineWriter{onLine: in.OnLine}
+		cmd.Stdout = &osproc.LineWriter{Terminators: "\n", OnLine: in.OnLine}
 	}
 	// In a session of its own, it does not share the agent's raised priority under autogroup scheduling.
 	cmd.SysProcAttr = osproc.Attr{NewSession: true}.SysProcAttr()
@@ -195,24 +195,4 @@ func Summarize(message string, secrets []string) string {
 		return message[:maxLength] + "..."
 	}
 	return message
-}
-
-// lineWriter calls onLine for every complete line.
-type lineWriter struct {
-	onLine  func(string)
-	partial []byte
-}
-
-func (w *lineWriter) Write(p []byte) (int, error) {
-	rest := append(w.partial, p...)
-	for {
-		line, after, found := bytes.Cut(rest, []byte("\n"))
-		if !found {
-			break
-		}
-		w.onLine(string(line))
-		rest = after
-	}
-	w.partial = rest
-	return len(p), nil
 }

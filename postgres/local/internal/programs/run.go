@@ -3,7 +3,6 @@
 package programs
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -104,7 +103,8 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 	}
 	cmd.Stderr = &stderr
 	if t.OnStderrLine != nil {
-		cmd.Stderr = io.MultiWriter(&stderr, &lineCallbackWriter{onLine: t.OnStderrLine})
+		// A carriage return also ends a line, as in progress output.
+		cmd.Stderr = io.MultiWriter(&stderr, &osproc.LineWriter{Terminators: "\r\n", OnLine: t.OnStderrLine})
 	}
 	if t.EchoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
@@ -227,30 +227,6 @@ func (t *tailBuffer) Write(p []byte) (int, error) {
 }
 
 func (t *tailBuffer) String() string { return string(t.buf) }
-
-// lineCallbackWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
-type lineCallbackWriter struct {
-	onLine      func(string)
-	partialLine []byte
-}
-
-func (w *lineCallbackWriter) Write(p []byte) (int, error) {
-	w.partialLine = append(w.partialLine, p...)
-	for {
-		i := bytes.IndexAny(w.partialLine, "\r\n")
-		if i < 0 {
-			break
-		}
-		if line := string(w.partialLine[:i]); line != "" {
-			w.onLine(line)
-		}
-		w.partialLine = w.partialLine[i+1:]
-	}
-	if len(w.partialLine) > 64<<10 {
-		w.partialLine = nil
-	}
-	return len(p), nil
-}
 
 // RunShell substitutes the placeholders in a configured command and runs it in the data directory dir. The command gets
 // the server's environment, because archive tools read settings such as PGBACKREST_STANZA from it.
