@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -21,16 +22,6 @@ const (
 	prefetchSegments = 4
 	fetchTimeout     = 10 * time.Minute
 )
-
-// timelineAt returns the timeline that has written the byte at lsn.
-func timelineAt(h wal.History, lsn wal.LSN) wal.Timeline {
-	for _, s := range h.Switches {
-		if lsn < s.LSN {
-			return s.Timeline
-		}
-	}
-	return h.Tip
-}
 
 // archiveRange is a part of the archived WAL of a branch.
 type archiveRange struct {
@@ -88,7 +79,7 @@ func (a *archiveReader) segmentOf(lsn wal.LSN) wal.LSN { return lsn - lsn%wal.LS
 // copy of its parent's WAL, and the parent's file of that segment may go on with WAL that the branch has abandoned.
 func (a *archiveReader) name(segment wal.LSN) string {
 	lastByte := min(segment+wal.LSN(a.segmentSize), a.to) - 1
-	return timelineAt(a.history, lastByte).SegmentName(segment, a.segmentSize)
+	return timelines.At(a.history, lastByte).SegmentName(segment, a.segmentSize)
 }
 
 func (a *archiveReader) path(segment wal.LSN) string { return filepath.Join(a.spool, a.name(segment)) }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/local/internal/walrecord"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -46,7 +47,7 @@ type replayer struct {
 }
 
 func (p *replayer) position() wal.Position {
-	return wal.Position{Timeline: timelineAt(p.archive.history, p.lastRecord), LSN: p.end}
+	return wal.Position{Timeline: timelines.At(p.archive.history, p.lastRecord), LSN: p.end}
 }
 
 // next returns the next record of the recovery, or io.EOF at the end of the archive.

@@ -135,3 +135,11 @@ func readHistoryFile(dir string, tip wal.Timeline) (wal.History, error) {
 	}
 	return wal.ParseHistory(tip, data)
 }
+
+// HeaderSizeOfPage returns the size of the header of the WAL page that begins at page.
+func HeaderSizeOfPage(page, segmentSize wal.LSN) wal.LSN {
+	if page%segmentSize == 0 {
+		return SegmentHeaderSize
+	}
+	return PageHeaderSize
+}

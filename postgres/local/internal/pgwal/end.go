@@ -195,11 +195,9 @@ func parseInvalidRecordLSN(stderr string) (wal.LSN, bool) {
 // stepBackOverPageHeader subtracts a page header that the reader has skipped: a record that fills its page ends at the
 // page boundary.
 func stepBackOverPageHeader(at wal.LSN, segmentSize uint64) wal.LSN {
-	switch {
-	case uint64(at)%segmentSize == datadir.SegmentHeaderSize:
-		return at - datadir.SegmentHeaderSize
-	case at%datadir.PageSize == datadir.PageHeaderSize && uint64(at)%segmentSize > datadir.PageSize:
-		return at - datadir.PageHeaderSize
+	page := at - at%datadir.PageSize
+	if at == page+datadir.HeaderSizeOfPage(page, wal.LSN(segmentSize)) {
+		return page
 	}
 	return at
 }

@@ -82,10 +82,7 @@ func (w *Files) hasWALUpTo(at wal.Position, segmentSize uint64) bool {
 		return false
 	}
 	alignedLength := func(field wal.LSN) wal.LSN { return (wal.LSN(binary.NativeEndian.Uint32(page[field:])) + 7) &^ 7 }
-	next := wal.LSN(datadir.PageHeaderSize)
-	if offset == 0 {
-		next = datadir.SegmentHeaderSize
-	}
+	next := datadir.HeaderSizeOfPage(start, wal.LSN(segmentSize))
 	// Each record begins with its length, and a primary pads its last page with zeros.
 	for next += alignedLength(remainingLengthOffset); start+next < at.LSN; next += alignedLength(next) {
 		if alignedLength(next) == 0 {

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/timelines"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -29,13 +29,8 @@ func (w *Files) Along(h wal.History) (Segments, error) {
 // path returns the file that PostgreSQL reads a position from. A segment with a timeline switch belongs to the later
 // timeline, whose file begins with a copy of the earlier one's.
 func (s Segments) path(at wal.LSN) string {
-	timeline := s.history.Tip
-	for _, sw := range slices.Backward(s.history.Switches) {
-		if sw.LSN/s.size > at/s.size {
-			timeline = sw.Timeline
-		}
-	}
-	return s.dir.WALFile(timeline.SegmentName(at, uint64(s.size)))
+	lastByte := at - at%s.size + s.size - 1
+	return s.dir.WALFile(timelines.At(s.history, lastByte).SegmentName(at, uint64(s.size)))
 }
 
 // eachFile calls f for the part of data, which begins at the given position, that lies in each file. It syncs the files.
@@ -93,10 +88,8 @@ func (s Segments) HasRecord(replayed, end wal.LSN) (bool, error) {
 	switch {
 	case replayed >= end:
 		return false, nil
-	case replayed%s.size == 0:
-		replayed += datadir.SegmentHeaderSize
 	case replayed%datadir.PageSize == 0:
-		replayed += datadir.PageHeaderSize
+		replayed += datadir.HeaderSizeOfPage(replayed, s.size)
 	}
 	length, err := s.Read(replayed, replayed+lengthSize)
 	return replayed.RecordEnd(uint64(binary.NativeEndian.Uint32(length)), uint64(s.size)) <= end, err

@@ -155,3 +155,13 @@ func removeHistoryFilesAbove(dir *datadir.Dir, keep wal.Timeline, unwanted func(
 	}
 	return nil
 }
+
+// At returns the timeline that has written the byte at lsn.
+func At(h wal.History, lsn wal.LSN) wal.Timeline {
+	for _, s := range h.Switches {
+		if lsn < s.LSN {
+			return s.Timeline
+		}
+	}
+	return h.Tip
+}

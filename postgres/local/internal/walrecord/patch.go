@@ -32,7 +32,7 @@ func (r Record) zeroData(offset, n int) []Patch {
 		pageEnd := at - at%datadir.PageSize + datadir.PageSize
 		end := min(from+n, begin+int(pageEnd-at))
 		patches = append(patches, Patch{At: at, Old: slices.Clone(r.content[begin:end]), New: changed[begin:end]})
-		at, begin = pageEnd+pageHeaderSize(pageEnd, r.segmentSize), end
+		at, begin = pageEnd+datadir.HeaderSizeOfPage(pageEnd, r.segmentSize), end
 	}
 	return patches
 }

@@ -138,7 +138,7 @@ func (r *Reader) enterPage(page []byte, missing int) error {
 	if wal.LSN(order.Uint64(page[pageAddressOffset:])) != r.next || !isExpected {
 		return fmt.Errorf("%w at %v: the page header is wrong", ErrInvalid, r.next)
 	}
-	header := pageHeaderSize(r.next, r.segmentSize)
+	header := datadir.HeaderSizeOfPage(r.next, r.segmentSize)
 	if size := order.Uint32(page[pageSizeOffset:]); header == datadir.SegmentHeaderSize && size != datadir.PageSize {
 		return fmt.Errorf("the WAL at %v was written with a wal_block_size of %d bytes: only %d is supported", r.next, size,
 			datadir.PageSize)
@@ -177,13 +177,6 @@ func (r *Reader) readChunk(start wal.LSN) error {
 		return fmt.Errorf("%w at %v: the segment is truncated", ErrInvalid, start)
 	}
 	return err
-}
-
-func pageHeaderSize(page, segmentSize wal.LSN) wal.LSN {
-	if page%segmentSize == 0 {
-		return datadir.SegmentHeaderSize
-	}
-	return datadir.PageHeaderSize
 }
 
 func align(n int) wal.LSN { return wal.LSN(n+7) &^ 7 }
