@@ -202,11 +202,7 @@ func (s *Server) resumeCheckpointerWhenStopped(ctx context.Context) {
 		// Listing the children reads every process of the machine, which is too costly to repeat during a long
 		// checkpoint. If the checkpointer exits, the checkpoint fails and ctx ends.
 		if len(checkpointers) == 0 {
-			postmaster, err := s.dir.PostmasterPID()
-			if err != nil {
-				return
-			}
-			checkpointers = slices.DeleteFunc(pgproc.Children(postmaster), func(c pgproc.Child) bool { return !c.HasProcessType("checkpointer") })
+			checkpointers = slices.DeleteFunc(s.dir.ServerProcesses(), func(c pgproc.Child) bool { return !c.HasProcessType("checkpointer") })
 		}
 		for _, c := range pgproc.ResumeStopped(checkpointers) {
 			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.InnerPID)

@@ -12,25 +12,12 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/remote"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
-
-// SetSyncStandbys implements postgres.SyncReplicator.
-//
-// A new value takes effect in three independent places (syncrep.c in the PostgreSQL source). The postmaster reads it
-// and signals its children. The checkpointer sets the flag that makes commits wait at all. Each WAL sender reloads it
-// before processing its standby's next reply. So an acknowledgment of WAL that was written after all processes were
-// signaled is evaluated under the new value.
-func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	from, err := s.setSyncStandbys(ctx, names)
-	if err != nil {
-		return 0, fmt.Errorf("local: set synchronous_standby_names: %w", err)
-	}
-	return from, nil
-}
 
 // fastFailover implements feature.FastFailover.
 type fastFailover struct {
@@ -56,7 +43,14 @@ func (s *Server) writeSyncStandbys(names string) (isLoaded bool, err error) {
 	return wasLoaded && !changed, err
 }
 
-func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+// SetSyncStandbys implements postgres.SyncReplicator.
+//
+// A new value takes effect in three independent places (syncrep.c in the PostgreSQL source). The postmaster reads it
+// and signals its children. The checkpointer sets the flag that makes commits wait at all. Each WAL sender reloads it
+// before processing its standby's next reply. So an acknowledgment of WAL that was written after all processes were
+// signaled is evaluated under the new value.
+func (s *Server) SetSyncStandbys(ctx context.Context, names string) (_ wal.LSN, err error) {
+	defer fsutil.WrapError(&err, "set synchronous_standby_names")
 	// On a standby, the rest of this function only waits for a reload. If the server has restarted, it has read the same file.
 	if isLoaded, err := s.writeSyncStandbys(names); err != nil || isLoaded && !s.dir.IsRunningAsPrimary() {
 		return 0, err

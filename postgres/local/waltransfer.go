@@ -22,23 +22,18 @@ const walTransferPollInterval = 20 * time.Millisecond
 // range itself, and the history file of the timeline.
 func (s *Server) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (_ []byte, err error) {
 	defer fsutil.WrapError(&err, "read WAL")
-	var data []byte
-	err, finished := fsutil.RunOrAbandon(ctx, func() error {
+	return fsutil.TryOrAbandon(ctx, func() ([]byte, error) {
 		if err := cmp.Or(checkTransferRange(from.LSN, to), s.checkWALIsServable(ctx, from.Timeline, to)); err != nil {
-			return err
+			return nil, err
 		}
 		history, _ := os.ReadFile(s.dir.WALFile(from.Timeline.HistoryFileName())) // Timeline 1 has none.
 		_, segments, err := s.walAlong(wal.HistoryFile{Timeline: from.Timeline, Content: string(history)})
-		if err == nil {
-			data, err = segments.Read(from.LSN-datadir.PageSize, to)
-			data = append(data, history...)
+		if err != nil {
+			return nil, err
 		}
-		return err
+		data, err := segments.Read(from.LSN-datadir.PageSize, to)
+		return append(data, history...), err
 	})
-	if !finished {
-		return nil, context.Cause(ctx)
-	}
-	return data, err
 }
 
 func checkTransferRange(from, to wal.LSN) error {

@@ -2,7 +2,6 @@ package clone
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -43,14 +42,10 @@ func (cl *Cloner) prepareAsReplica(ctx context.Context, dir string, from postgre
 			return err
 		}
 	}
-	content, err := json.Marshal(kept)
-	if err != nil {
+	if err := (&datadir.Dir{Path: dir}).SavePendingRecovery(kept); err != nil {
 		return err
 	}
-	if err := datadir.WriteStandbySignal(dir, string(content)+"\n"); err != nil {
-		return err
-	}
-	return errors.Join(atomicfile.Remove(filepath.Join(dir, "recovery.signal")), atomicfile.Sync(dir), datadir.RestrictPermissions(dir))
+	return errors.Join(atomicfile.Sync(dir), datadir.RestrictPermissions(dir))
 }
 
 // checkBackupOnSourceHistory checks that a backup is on the source's timeline history. It also fetches the history file

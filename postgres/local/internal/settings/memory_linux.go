@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // checkSharedMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the
@@ -50,9 +50,9 @@ func (m *Manager) checkSharedMemory(size uint64, huge bool) string {
 
 // sharedMemorySize returns the size of a postmaster's shared memory in bytes.
 func sharedMemorySize(pid int) uint64 {
-	maps, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "maps"))
+	maps := osproc.ReadProc(pid, "maps")
 	var sum uint64
-	for line := range strings.Lines(string(maps)) {
+	for line := range strings.Lines(maps) {
 		line = strings.TrimSpace(line)
 		if !strings.HasSuffix(line, "/dev/zero (deleted)") && !strings.HasSuffix(line, "/anon_hugepage (deleted)") {
 			continue

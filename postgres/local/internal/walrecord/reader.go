@@ -11,9 +11,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"os"
 
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -166,14 +166,9 @@ func (r *Reader) readChunk(start wal.LSN) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	r.chunk = make([]byte, readSize) // A clone may share the previous one.
+	r.chunk, err = fsutil.ReadAt(path, int64(start%r.segmentSize), readSize) // A clone may share the previous buffer.
 	r.chunkStart = start
-	if _, err = f.ReadAt(r.chunk, int64(start%r.segmentSize)); errors.Is(err, io.EOF) {
+	if errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w at %v: the segment is truncated", ErrInvalid, start)
 	}
 	return err
