@@ -2,7 +2,6 @@ package copies
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -69,15 +68,7 @@ type record struct {
 	Detached bool              `json:"detached,omitempty"`
 }
 
-func (l layout) saveRecord(r record) error { return writeJSON(l.recordFile(), r) }
-
-func writeJSON(path string, value any) error {
-	content, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(path, content, 0o600)
-}
+func (l layout) saveRecord(r record) error { return fsutil.WriteJSON(l.recordFile(), r) }
 
 // externalPlan says where a copy that may replace the data directory keeps pg_wal and the member's tablespaces.
 type externalPlan struct {
@@ -98,7 +89,7 @@ func (l layout) createExternalDirs(memberDataDir string) (externalPlan, error) {
 			plan.walDir = dir
 		}
 	}
-	if err := writeJSON(l.externalFile(), plan.byMemberDir); err != nil {
+	if err := fsutil.WriteJSON(l.externalFile(), plan.byMemberDir); err != nil {
 		return plan, err
 	}
 	for _, dir := range plan.byMemberDir {

@@ -23,7 +23,7 @@ import (
 func (l layout) replacementFile() string { return filepath.Join(l.dir, "replacement.json") }
 
 func (in *instance) saveReplacement(r feature.Replacement) error {
-	err := writeJSON(in.replacementFile(), r)
+	err := fsutil.WriteJSON(in.replacementFile(), r)
 	if err == nil {
 		in.replacement.Store(&r)
 	}

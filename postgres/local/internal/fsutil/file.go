@@ -158,3 +158,12 @@ func ReadJSON(path string, value any) error {
 	}
 	return json.Unmarshal(content, value)
 }
+
+// WriteJSON atomically and durably replaces a private file with the JSON encoding of value.
+func WriteJSON(path string, value any) error {
+	content, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(path, content, 0o600)
+}

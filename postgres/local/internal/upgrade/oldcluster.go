@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -67,12 +65,6 @@ func (u *Upgrader) queryOldClusterInfo(ctx context.Context) (oldClusterInfo, err
 		p.SyncedSlots = u.Slots.NativelySyncedSlots()
 	}
 	return p, nil
-}
-
-func (p oldClusterInfo) save(path string) error {
-	content, _ := json.Marshal(p) // it has only strings and numbers
-	_, err := atomicfile.WriteIfChanged(path, content, 0o600)
-	return err
 }
 
 // initdb creates a cluster that pg_upgrade accepts as the counterpart of the old one. It is not synced to disk.

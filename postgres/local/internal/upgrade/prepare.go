@@ -63,7 +63,7 @@ func (u *Upgrader) createWorkDir(ctx context.Context, l layout, p oldClusterInfo
 	if err := fsutil.SyncFileSystem(l.work); err != nil {
 		return err
 	}
-	return p.save(l.oldClusterInfoFile())
+	return fsutil.WriteJSON(l.oldClusterInfoFile(), p)
 }
 
 func errEarlierUpgrade(record datadir.UpgradeRecord) error {
