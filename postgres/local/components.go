@@ -78,9 +78,7 @@ func (s *Server) createDataComponents() {
 		VerifyBackup:      cfg.VerifyBackup,
 		CopyStallTimeout:  cfg.CopyIdle,
 	}, s.dir, s.programs, s.client, s.remote, s.wal, s.log)
-	s.rewinder = rewind.New(rewind.Config{
-		RewindOptions: cfg.RewindOptions,
-	}, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
+	s.rewinder = rewind.New(cfg.RewindOptions, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
 		Scope:                cfg.Scope,
 		CustomConf:           cfg.CustomConf,

@@ -33,14 +33,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Config holds the options of a Rewinder. Unless noted, local.Config documents them.
-type Config struct {
-	RewindOptions []string // with leading dashes
-}
-
 // Rewinder rewinds the data directory of a stopped server.
 type Rewinder struct {
-	cfg      Config
+	options  []string // local.Config.RewindOptions, with leading dashes
 	dir      *datadir.Dir
 	programs *programs.Runner
 	client   *pgclient.Client
@@ -53,11 +48,11 @@ type Rewinder struct {
 }
 
 // New returns a Rewinder. It does no I/O.
-func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
+func New(options []string, dir *datadir.Dir, runner *programs.Runner, client *pgclient.Client,
 	conf *settings.Manager, inspector *remote.Inspector, walFiles *pgwal.Files, archiver *archive.Archiver,
 	cloner *clone.Cloner, log *slog.Logger) *Rewinder {
 	return &Rewinder{
-		cfg:      cfg,
+		options:  options,
 		dir:      dir,
 		programs: runner,
 		client:   client,
@@ -298,7 +293,7 @@ func (r *Rewinder) runRewind(ctx context.Context, from postgres.Source, c datadi
 	args := []string{"--target-pgdata=" + r.dir.Path,
 		"--source-server=" + r.client.CopyConnInfo(pgclient.Rewind, from).String(), "--progress"}
 	args = append(args, r.archiveFetchOptions(ctx)...)
-	args = append(args, r.cfg.RewindOptions...)
+	args = append(args, r.options...)
 	writing := false
 	readProgress := programs.NewProgressParser(programs.StartProgressStep(postgres.Progress{Method: "pg_rewind"}, progress))
 	onLine := func(line string) {

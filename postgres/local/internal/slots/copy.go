@@ -85,7 +85,7 @@ func xidPrecedes(a, b uint32) bool { return int32(a-b) < 0 }
 func (m *Manager) UnreadyReason(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch c := &m.state.readiness; {
+	switch c := &m.readiness; {
 	case c.ready[name]:
 		return ""
 	case c.unreadyReason != "":
@@ -98,12 +98,12 @@ func (m *Manager) UnreadyReason(name string) string {
 // the slots for CopyFromLeader, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
 func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
 	m.mu.Lock()
-	for name := range m.state.readiness.ready {
+	for name := range m.readiness.ready {
 		if v.existing[name] == nil || slices.Contains(missing, name) {
-			delete(m.state.readiness.ready, name)
+			delete(m.readiness.ready, name)
 		}
 	}
-	unready := m.state.readiness.unreadySlots(v)
+	unready := m.readiness.unreadySlots(v)
 	m.mu.Unlock()
 	unwanted := slices.DeleteFunc(slices.Clone(missing), func(name string) bool { return v.Wanted[name].Logical() })
 	missing = slices.DeleteFunc(missing, func(name string) bool { return !v.Wanted[name].Logical() })
@@ -117,7 +117,7 @@ func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPl
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, name := range m.state.readiness.markReadySlots(v, unready, leader) {
+	for _, name := range m.readiness.markReadySlots(v, unready, leader) {
 		m.log.InfoContext(ctx, "logical slot is ready for failover", "slot", name)
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
@@ -215,8 +215,8 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 			continue
 		}
 		m.mu.Lock()
-		delete(m.state.readiness.ready, name)
-		delete(m.state.readiness.requiredCatalogXmin, name)
+		delete(m.readiness.ready, name)
+		delete(m.readiness.requiredCatalogXmin, name)
 		m.mu.Unlock()
 		m.log.InfoContext(ctx, "copied logical slot", "slot", name, "source", w.Leader.Name)
 	}

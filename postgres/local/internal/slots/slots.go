@@ -41,10 +41,12 @@ type Manager struct {
 	client   *pgclient.Client
 	log      *slog.Logger
 
-	mu     sync.Mutex // guards state.readiness, wanted and direct
-	state  syncState
-	wanted map[string]postgres.DesiredSlot // as of the last Sync or AdvancePhysical
-	direct bool                            // DesiredSlots.Direct of the same call
+	idleSlots map[string]slotIdleState // slots that were inactive at the last Sync or AdvancePhysical
+
+	mu        sync.Mutex // guards readiness, wanted and direct
+	readiness slotReadiness
+	wanted    map[string]postgres.DesiredSlot // as of the last Sync or AdvancePhysical
+	direct    bool                            // DesiredSlots.Direct of the same call
 }
 
 // New returns a Manager. It does no I/O.
@@ -60,12 +62,6 @@ func New(cfg Config, dir *datadir.Dir, runner *programs.Runner, client *pgclient
 
 // ownedSlotsFile is the file in StateDir that lists the slots created by Sync.
 const ownedSlotsFile = "slots.json"
-
-// syncState holds the state of Sync between calls.
-type syncState struct {
-	idleSlots map[string]slotIdleState // slots that are inactive
-	readiness slotReadiness
-}
 
 // slotIdleState records since when a slot has been inactive at the same position. The position matters because a consumer
 // may poll the slot with SQL.
@@ -124,7 +120,7 @@ func isWALRemovedError(err error) bool {
 // AdvancePhysical advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
 func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
 	v, err := m.loadSlotPlanner(ctx, conn, w)
-	if err != nil || m.state.readiness.hasUnreadySlots(v) || v.adoptFailoverSlots() {
+	if err != nil || m.readiness.hasUnreadySlots(v) || v.adoptFailoverSlots() {
 		return false
 	}
 	steps := v.plan()
@@ -186,13 +182,13 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 		v.existing[slot.Name] = slot
 		if !slot.Active {
 			rest := slotIdleState{idleSince: now, restartLSN: slot.RestartLSN, confirmedLSN: slot.Confirmed}
-			if last, ok := m.state.idleSlots[slot.Name]; ok && last.restartLSN == rest.restartLSN && last.confirmedLSN == rest.confirmedLSN {
+			if last, ok := m.idleSlots[slot.Name]; ok && last.restartLSN == rest.restartLSN && last.confirmedLSN == rest.confirmedLSN {
 				rest.idleSince = last.idleSince
 			}
 			unused[slot.Name] = rest
 		}
 	}
-	m.state.idleSlots = unused
+	m.idleSlots = unused
 	v.unusedFor = func(name string) time.Duration { return now - unused[name].idleSince }
 	v.owned, err = m.loadOwnedSlots()
 	return v, err
