@@ -76,7 +76,6 @@ func (s *Server) createDataComponents() {
 		Scope:             cfg.Scope,
 		BasebackupOptions: cfg.BasebackupOptions,
 		VerifyBackup:      cfg.VerifyBackup,
-		CopyStallTimeout:  cfg.CopyIdle,
 	}, s.dir, s.programs, s.client, s.remote, s.wal, s.log)
 	s.rewinder = rewind.New(cfg.RewindOptions, s.dir, s.programs, s.client, s.conf, s.remote, s.wal, s.archiver, s.cloner, s.log)
 	s.bootstrapper = bootstrap.New(bootstrap.Config{
@@ -86,7 +85,6 @@ func (s *Server) createDataComponents() {
 		Bootstrap:            cfg.Bootstrap,
 		BootstrapHBA:         cfg.BootstrapHBA,
 		InitdbOptions:        cfg.InitdbOptions,
-		CopyStallTimeout:     cfg.CopyIdle,
 		PostBootstrap:        cfg.PostBootstrap,
 		PostBootstrapTimeout: cfg.PostBootstrapTimeout,
 	}, s.dir, s.programs, s.client, s.conf, s.cloner, s.log)

@@ -28,7 +28,6 @@ type Config struct {
 	Bootstrap            postgres.Method
 	BootstrapHBA         []string
 	InitdbOptions        []string // with leading dashes
-	CopyStallTimeout     time.Duration
 	PostBootstrap        string
 	PostBootstrapTimeout time.Duration
 }

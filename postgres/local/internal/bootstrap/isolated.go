@@ -64,7 +64,7 @@ func (b *Bootstrapper) recoverInIsolatedServer(ctx context.Context, c datadir.Co
 	go b.stopAfterRecovery(polling)
 	out, err := b.programs.Run(ctx, programs.Invocation{Program: "postgres", Args: append([]string{"-D", b.dir.Path}, args...),
 		Dir: b.dir.Path, Env: env, IsUserProgram: true, IsPostmaster: true,
-		StallTimeout: b.cfg.CopyStallTimeout})
+		StallTimeout: b.programs.RemoteStallTimeout})
 	if ctx.Err() != nil {
 		return fmt.Errorf("recover the backup: %w", err)
 	}

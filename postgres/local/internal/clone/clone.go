@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/pgregent/pgregent/internal/config/pgsettings"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
@@ -33,7 +32,6 @@ type Config struct {
 	Scope             string
 	BasebackupOptions []string // with leading dashes
 	VerifyBackup      string
-	CopyStallTimeout  time.Duration
 }
 
 // Cloner replaces the data directory of a stopped server.
@@ -243,7 +241,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	reader := programs.NewProgressParser(progress)
 	env = append(env, pgclient.PGOptionsEnv(cl.client.SessionSettingsFor(pgclient.Target{Replication: true})))
 	if _, err := cl.programs.Run(ctx, programs.Invocation{Program: "pg_basebackup", Args: args, Env: env, OnStderrLine: reader,
-		StallTimeout: cl.cfg.CopyStallTimeout}); err != nil {
+		StallTimeout: cl.programs.RemoteStallTimeout}); err != nil {
 		return external, addDiskFullAdvice(err, dir)
 	}
 	if err := cl.verifyBackup(ctx, dir); err != nil {

@@ -11,14 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
-
-func (cl *Cloner) parseBackRestMethod(m postgres.Method) (backrest.Method, error) {
-	return backrest.ParseMethod(m, func(ctx context.Context, terminate context.CancelCauseFunc, group int) {
-		programs.CancelWhenStalled(ctx, terminate, group, "", cl.cfg.CopyStallTimeout)
-	})
-}
 
 // checkSpaceForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
 // report how much of the size is theirs.
@@ -33,7 +26,7 @@ func (cl *Cloner) checkSpaceForBackup(b backrest.Selection) error {
 // lacks.
 func (cl *Cloner) cloneWithBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
 	progress func(postgres.Progress)) (ExternalDirs, error) {
-	b, err := cl.parseBackRestMethod(m)
+	b, err := backrest.ParseMethod(m, cl.programs.MonitorRemoteProgram)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +118,7 @@ type restorePlan struct {
 }
 
 func (cl *Cloner) planRestore(ctx context.Context, m postgres.Method) (p restorePlan, err error) {
-	if p.method, err = cl.parseBackRestMethod(m); err != nil {
+	if p.method, err = backrest.ParseMethod(m, cl.programs.MonitorRemoteProgram); err != nil {
 		return p, err
 	}
 	if p.backup, err = p.method.SelectBackup(ctx, postgres.TimelineInfo{}); err != nil {

@@ -23,7 +23,9 @@ import (
 func scriptCloner(dir string, idle time.Duration) *Cloner {
 	log := slog.New(slog.DiscardHandler)
 	data := &datadir.Dir{Path: filepath.Join(dir, "data"), StateDir: dir}
-	return New(Config{CopyStallTimeout: idle}, data, programs.New(log), nil, nil, nil, log)
+	runner := programs.New(log)
+	runner.RemoteStallTimeout = idle
+	return New(Config{}, data, runner, nil, nil, nil, log)
 }
 
 // gone reports whether the process whose PID is in file has exited.

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
-// scriptServerStopTimeout limits the shutdown of a script's server if Config.CopyStallTimeout does not.
+// scriptServerStopTimeout limits the shutdown of a script's server if RemoteStallTimeout does not.
 const scriptServerStopTimeout = 30 * time.Minute
 
 // RunUserCommand runs a user's clone or bootstrap command. If it fails, none of its processes survive the call. If it
@@ -27,7 +27,7 @@ func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []s
 		return fmt.Errorf("invalid script command: %w", err)
 	}
 	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
-		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.cfg.CopyStallTimeout, ProgressDir: cl.dir.Path})
+		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.programs.RemoteStallTimeout, ProgressDir: cl.dir.Path})
 	if err != nil {
 		return errors.Join(err, cl.KillScriptProcesses())
 	}
@@ -46,7 +46,7 @@ func (cl *Cloner) StopScriptServer(ctx context.Context) (wasRunning bool, err er
 		return false, err
 	}
 	cl.log.InfoContext(ctx, "stopping the PostgreSQL server that the script left running", "pid", pid)
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(cl.cfg.CopyStallTimeout, scriptServerStopTimeout))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(cl.programs.RemoteStallTimeout, scriptServerStopTimeout))
 	defer cancel()
 	_ = osproc.Kill(pid, syscall.SIGINT) // it may have exited
 	for cl.dir.MayBeRunning() {

@@ -24,7 +24,7 @@ import (
 
 // Runner locates and runs the PostgreSQL programs, and runs the user's commands. It is safe for concurrent use.
 type Runner struct {
-	// RemoteStallTimeout is the Invocation.StallTimeout of pg_rewind and of the commands that access the WAL archive. It
+	// RemoteStallTimeout is the Invocation.StallTimeout of the programs that copy data or access the WAL archive. It
 	// must be set before the Runner is used.
 	RemoteStallTimeout time.Duration
 
@@ -124,7 +124,7 @@ func (r *Runner) Run(ctx context.Context, t Invocation) (Output, error) {
 		if t.OnStart != nil {
 			t.OnStart(cmd.Process.Pid)
 		}
-		go CancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout)
+		go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.ProgressDir, t.StallTimeout)
 	})
 	r.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)

@@ -10,10 +10,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 )
 
-// CancelWhenStalled calls end if a process group makes almost no progress for timeout. A copy has no predictable
+// cancelWhenStalled calls end if a process group makes almost no progress for timeout. A copy has no predictable
 // duration, but it always transfers data. If dir is set, its growth counts as progress too, because the program may be
 // waiting for a backup server that writes there.
-func CancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, timeout time.Duration) {
+func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, timeout time.Duration) {
 	if timeout <= 0 {
 		return
 	}
@@ -41,4 +41,9 @@ func CancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 			return
 		}
 	}
+}
+
+// MonitorRemoteProgram is a backrest.Monitor that applies RemoteStallTimeout.
+func (r *Runner) MonitorRemoteProgram(ctx context.Context, terminate context.CancelCauseFunc, group int) {
+	cancelWhenStalled(ctx, terminate, group, "", r.RemoteStallTimeout)
 }

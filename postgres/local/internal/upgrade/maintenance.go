@@ -16,7 +16,6 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/cmdline"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
-	"github.com/pgregent/pgregent/postgres/local/internal/programs"
 )
 
 // RunPostUpgradeMaintenance implements feature.Upgrader. The steps are in the order of their urgency.
@@ -38,9 +37,7 @@ func (u *Upgrader) RunPostUpgradeMaintenance(ctx context.Context) (warnings []st
 	}
 	if args := stanzaUpgradeArgs(server.Archive); args != nil {
 		_, err := backrest.Run(ctx, backrest.Invocation{Path: args[0], Args: args[1:], IsUserManaged: true,
-			Monitor: func(ctx context.Context, terminate context.CancelCauseFunc, group int) {
-				programs.CancelWhenStalled(ctx, terminate, group, "", u.Programs.RemoteStallTimeout)
-			}})
+			Monitor: u.Programs.MonitorRemoteProgram})
 		if err != nil {
 			warnings = append(warnings, fmt.Sprintf("WAL is not archived until you run pgbackrest stanza-upgrade: %v", err))
 		}
