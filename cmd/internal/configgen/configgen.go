@@ -109,16 +109,7 @@ func localAddress(ctx context.Context) (host, address string) {
 
 // ensureSection returns the mapping at a dotted path, and creates it if necessary. The empty path is the top level.
 func (f File) ensureSection(path string) map[string]any {
-	m := map[string]any(f)
-	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '.' }) {
-		inner, ok := m[name].(map[string]any)
-		if !ok {
-			inner = map[string]any{}
-			m[name] = inner
-		}
-		m = inner
-	}
-	return m
+	return configfile.EnsureMapping(f, strings.FieldsFunc(path, func(r rune) bool { return r == '.' }))
 }
 
 func (f File) setDefault(path, name string, value any) {

@@ -24,7 +24,7 @@ func TestSampleIsValid(t *testing.T) {
 
 func TestSecurityOptions(t *testing.T) {
 	environ := []string{"PGSSLMODE=disable", "PGCHANNELBINDING=require"}
-	want := map[string]string{"sslmode": "verify-full", "sslkey": `/a b/it's+`, "channel_binding": "require"}
+	want := map[string]any{"sslmode": "verify-full", "sslkey": `/a b/it's+`, "channel_binding": "require"}
 	for _, dsn := range []string{
 		`host=h password='sslcert=x' sslmode = verify-full sslkey='/a b/it\'s+'`,
 		`sslkey=/a\ b/it\'s+ sslmode=verify-full`,

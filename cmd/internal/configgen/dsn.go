@@ -10,9 +10,9 @@ import (
 
 // tlsAndAuthOptions returns the TLS and authentication options of a valid connection string and of libpq's environment
 // variables. pgx applies these options but does not expose them.
-func tlsAndAuthOptions(dsn string, environ []string) map[string]string {
+func tlsAndAuthOptions(dsn string, environ []string) map[string]any {
 	given := parseDSN(dsn)
-	options := map[string]string{}
+	options := map[string]any{}
 	for _, name := range []string{"sslmode", "sslcert", "sslkey", "sslpassword", "sslrootcert", "sslcrl", "sslcrldir",
 		"sslnegotiation", "gssencmode", "channel_binding"} {
 		value, ok := given[name]

@@ -141,12 +141,10 @@ func readAuthFileLines(ctx context.Context, conn *pgx.Conn, path string) (lines 
 
 // setAccounts makes the user of the connection the superuser. The server does not know which user is for replication.
 func (f File) setAccounts(c *pgx.ConnConfig, dsn string, environ []string) {
-	superuser := map[string]any{"username": c.User}
+	superuser := tlsAndAuthOptions(dsn, environ)
+	superuser["username"] = c.User
 	if c.Password != "" {
 		superuser["password"] = c.Password
-	}
-	for name, value := range tlsAndAuthOptions(dsn, environ) {
-		superuser[name] = value
 	}
 	f.ensureSection("postgresql.authentication")["superuser"] = superuser
 	if configfile.LookupEnv(environ, "PATRONI_REPLICATION_USERNAME") == "" {

@@ -103,7 +103,13 @@ func parseEnvValue(path, value string) (any, error) {
 // setPath stores v at a dotted path.
 func setPath(tree map[string]any, path string, v any) {
 	parts := strings.Split(path, ".")
-	for _, p := range parts[:len(parts)-1] {
+	last := len(parts) - 1
+	EnsureMapping(tree, parts[:last])[parts[last]] = v
+}
+
+// EnsureMapping returns the mapping at a path, and creates it if necessary.
+func EnsureMapping(tree map[string]any, path []string) map[string]any {
+	for _, p := range path {
 		sub, ok := tree[p].(map[string]any)
 		if !ok {
 			sub = map[string]any{}
@@ -111,7 +117,7 @@ func setPath(tree map[string]any, path string, v any) {
 		}
 		tree = sub
 	}
-	tree[parts[len(parts)-1]] = v
+	return tree
 }
 
 // mergeTrees merges overrides into base recursively. Values in overrides take precedence.
