@@ -12,12 +12,11 @@ type ChangeMode string
 
 // Values of ChangeMode.
 const (
-	ChangeReload       ChangeMode = "reload"      // on SIGHUP or POST /reload
-	ChangeAgentRestart ChangeMode = "agent"       // on agent restart (pgregent detach, then start); PostgreSQL keeps running
-	ChangeBootstrap    ChangeMode = "bootstrap"   // only when a cluster is created
-	ChangeNextCommand  ChangeMode = "immediately" // read by each command
-	ChangeIgnored      ChangeMode = "ignored"     // a Patroni setting that is accepted but has no effect
-	ChangeRefused      ChangeMode = "refused"     // a Patroni setting that prevents the daemon from starting
+	ChangeReload       ChangeMode = "reload"    // on SIGHUP or POST /reload
+	ChangeAgentRestart ChangeMode = "agent"     // on agent restart (pgregent detach, then start); PostgreSQL keeps running
+	ChangeBootstrap    ChangeMode = "bootstrap" // only when a cluster is created
+	ChangeIgnored      ChangeMode = "ignored"   // a Patroni setting that is accepted but has no effect
+	ChangeRefused      ChangeMode = "refused"   // a Patroni setting that prevents the daemon from starting
 )
 
 // Setting describes one setting of the local file, for the reference documentation.
@@ -51,10 +50,10 @@ func Settings() []Setting {
 // Schema maps paths to settings, both Patroni's and pgregent's. It parses the lines of descriptions, whose fields are
 // path, type, flags, default and description.
 //
-// These flags select the ChangeMode: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
+// These flags select the ChangeMode: r reload, a agent, b bootstrap, i ignored, x refused. The others are q
 // required, o specific to pgregent, and d dynamic. A * in a path stands for each of the three PostgreSQL accounts.
 var Schema = sync.OnceValue(func() map[string]Setting {
-	changes := map[rune]ChangeMode{'r': ChangeReload, 'a': ChangeAgentRestart, 'b': ChangeBootstrap, 't': ChangeNextCommand,
+	changes := map[rune]ChangeMode{'r': ChangeReload, 'a': ChangeAgentRestart, 'b': ChangeBootstrap,
 		'i': ChangeIgnored, 'x': ChangeRefused}
 	out := map[string]Setting{}
 	for line := range strings.Lines(strings.TrimSpace(descriptions)) {
