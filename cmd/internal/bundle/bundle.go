@@ -7,7 +7,6 @@ package bundle
 
 import (
 	"archive/tar"
-	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -197,8 +196,8 @@ func (b *bundle) addLogs(in Input) {
 	} else if len(in.ExtraLogFiles) == 0 {
 		b.recordMissingPart("logs/pgregent.log", errors.New("log.dir is not set; save the journal to a file and pass it with --log"))
 	}
-	if pg := in.Config.PostgreSQL; pg.DataDir != "" {
-		stateDir := cmp.Or(pg.StateDir, filepath.Clean(pg.DataDir)+".pgregent")
+	if in.Config.DataDir != "" {
+		stateDir := in.Config.StateDir()
 		add("logs/guard.log", filepath.Join(stateDir, "guard.log"), whole)
 		add("logs/postgresql.log", filepath.Join(stateDir, "postgresql.log"), stripUserDataFromServerLog)
 	}
