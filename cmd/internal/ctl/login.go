@@ -31,7 +31,7 @@ func (s *session) queryParameters(ctx context.Context, m admin.Member, sql strin
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	return queryStrings(ctx, conn, sql)
+	return QueryStrings(ctx, conn, sql)
 }
 
 // connectForParameters connects as a user that can read all parameters. With managed accounts that is the rewind user, because

@@ -149,7 +149,7 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	if q.role != "" && q.role != "any" && q.role != "leader" {
-		recovery, err := queryStrings(ctx, conn, "SELECT pg_catalog.pg_is_in_recovery()")
+		recovery, err := QueryStrings(ctx, conn, "SELECT pg_catalog.pg_is_in_recovery()")
 		if err != nil {
 			return t, patronictlSQLError(err)
 		}
@@ -190,8 +190,8 @@ func runSQL(ctx context.Context, conn *pgconn.PgConn, command string) (t table, 
 	return t, nil
 }
 
-// queryStrings executes one statement and returns its rows in text format. NULL becomes "".
-func queryStrings(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string, error) {
+// QueryStrings executes one statement and returns its rows in text format. NULL becomes "".
+func QueryStrings(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {
 		return nil, err

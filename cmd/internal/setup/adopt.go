@@ -20,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/pg/pgenv"
 	"github.com/pgregent/pgregent/internal/pg/scram"
@@ -133,24 +134,11 @@ func (s *standaloneServer) close(ctx context.Context) {
 	}
 }
 
-// query returns the rows of a statement as text.
-func (s *standaloneServer) query(ctx context.Context, sql string) (rows [][]string, err error) {
-	result := s.conn.ExecParams(ctx, sql, nil, nil, nil, nil).Read()
-	for _, values := range result.Rows {
-		var row []string
-		for _, value := range values {
-			row = append(row, string(value))
-		}
-		rows = append(rows, row)
-	}
-	return rows, result.Err
-}
-
 func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	if s.conn.ParameterStatus("is_superuser") != "on" {
 		return errors.New("the connection is not a superuser's; set PGUSER")
 	}
-	rows, err := s.query(ctx, `SELECT system_identifier, pg_is_in_recovery(), (SELECT string_agg(rolname, ', ') FROM pg_roles
+	rows, err := ctl.QueryStrings(ctx, s.conn, `SELECT system_identifier, pg_is_in_recovery(), (SELECT string_agg(rolname, ', ') FROM pg_roles
 		WHERE rolname IN ('`+adoptedSuperuser+`', '`+adoptedReplicator+`')
 		AND shobj_description(oid, 'pg_authid') IS DISTINCT FROM '`+roleComment+`') FROM pg_control_system()`)
 	switch {
@@ -163,12 +151,12 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	case rows[0][2] != "":
 		return fmt.Errorf("pgregent needs to create the role %s, which exists; rename it", rows[0][2])
 	}
-	if rows, err = s.query(ctx, "SELECT slot_name FROM pg_replication_slots WHERE NOT temporary ORDER BY 1"); err != nil {
+	if rows, err = ctl.QueryStrings(ctx, s.conn, "SELECT slot_name FROM pg_replication_slots WHERE NOT temporary ORDER BY 1"); err != nil {
 		return err
 	}
 	s.slots = slices.Concat(rows...)
 	// ALTER SYSTEM would take precedence over a protected setting, so its values stay where they are.
-	rows, err = s.query(ctx, `SELECT lower(name), setting FROM pg_file_settings WHERE applied AND setting <> ''
+	rows, err = ctl.QueryStrings(ctx, s.conn, `SELECT lower(name), setting FROM pg_file_settings WHERE applied AND setting <> ''
 		AND sourcefile NOT LIKE '%/postgresql.auto.conf' AND name ~* '^(\w+_preload_libraries|archive_command|archive_library|restore_command)$'`)
 	if err != nil {
 		return err
@@ -209,7 +197,7 @@ var adoptionChecks = []struct{ query, problem string }{
 
 func (s *standaloneServer) checkSettings(ctx context.Context) error {
 	for _, check := range adoptionChecks {
-		rows, err := s.query(ctx, check.query)
+		rows, err := ctl.QueryStrings(ctx, s.conn, check.query)
 		if err != nil {
 			return err
 		}
@@ -222,7 +210,7 @@ func (s *standaloneServer) checkSettings(ctx context.Context) error {
 
 // readSettings returns all settings by name, and records those that pgregent would otherwise reset.
 func (s *standaloneServer) readSettings(ctx context.Context) (map[string]string, error) {
-	rows, err := s.query(ctx, "SELECT name, setting, boot_val FROM pg_settings")
+	rows, err := ctl.QueryStrings(ctx, s.conn, "SELECT name, setting, boot_val FROM pg_settings")
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +255,7 @@ func (s *standaloneServer) readAuthAndConfigFiles(ctx context.Context, settings 
 		return fmt.Errorf("the server uses %s, which must be copied to %s, but that file exists; move it away",
 			settings["config_file"], inside)
 	}
-	rows, err := s.query(ctx, `SELECT name, setting FROM pg_file_settings WHERE sourcefile NOT LIKE '%/postgresql.auto.conf'
+	rows, err := ctl.QueryStrings(ctx, s.conn, `SELECT name, setting FROM pg_file_settings WHERE sourcefile NOT LIKE '%/postgresql.auto.conf'
 		AND name IS NOT NULL AND lower(name) NOT IN ('data_directory', 'hba_file', 'ident_file', 'external_pid_file',
 		'stats_temp_directory') ORDER BY seqno`)
 	if err != nil {
