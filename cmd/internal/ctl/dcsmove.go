@@ -31,22 +31,22 @@ and finish with pgregent resume. The agent exits as with pgregent detach, and sy
 	c.Flags().BoolVar(&abort, "abort", false, "continue in the previous DCS, because the members that have moved are lost")
 	c.MarkFlagsMutuallyExclusive("to", "abort")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if abort {
-			return a.abortMove(c.Context(), o)
-		}
-		if next == "" {
+		if next == "" && !abort {
 			return usageError{errors.New("--to is required: a copy of the member's configuration file with the new DCS")}
 		}
-		return a.moveDCS(c.Context(), next, o)
+		m, err := a.openLocalMember()
+		if err != nil {
+			return err
+		}
+		if abort {
+			return a.abortMove(c.Context(), m, o)
+		}
+		return a.moveDCS(c.Context(), m, next, o)
 	}
 	return c
 }
 
-func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) error {
-	m, err := a.openLocalMember()
-	if err != nil {
-		return err
-	}
+func (a *app) moveDCS(ctx context.Context, m *embeddeddcs.Member, nextFile string, o actionOptions) error {
 	// Only the program itself knows all settings that the agent needs to start.
 	if _, _, err := config.Load(nextFile, a.Environ, a.CustomSections...); err != nil {
 		return fmt.Errorf("load the new configuration %s: %w", nextFile, err)
@@ -77,11 +77,7 @@ func (a *app) moveDCS(ctx context.Context, nextFile string, o actionOptions) err
 	return nil
 }
 
-func (a *app) abortMove(ctx context.Context, o actionOptions) error {
-	m, err := a.openLocalMember()
-	if err != nil {
-		return err
-	}
+func (a *app) abortMove(ctx context.Context, m *embeddeddcs.Member, o actionOptions) error {
 	plan, err := m.PlanAbortMove(ctx)
 	if err != nil {
 		return err
