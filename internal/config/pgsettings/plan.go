@@ -190,16 +190,15 @@ func protectedParameterEffect(d postgres.ProtectedParameterSpec) Effect {
 
 // addNonParameterChanges adds the changes to the postgresql section that are not parameters.
 func (p *Plan) addNonParameterChanges(was, next postgres.Settings) {
-	add := func(name string, a, b []string, same bool) {
-		if !same {
+	add := func(name string, a, b []string) {
+		if !slices.Equal(a, b) {
 			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: strings.Join(a, "\n"),
 				New: strings.Join(b, "\n"), Effect: EffectReload})
 		}
 	}
-	add("postgresql.pg_hba", was.HBA, next.HBA, slices.Equal(was.HBA, next.HBA))
-	add("postgresql.pg_ident", was.Ident, next.Ident, slices.Equal(was.Ident, next.Ident))
-	add("postgresql.recovery_conf", formatKeyValues(was.RecoveryConf), formatKeyValues(next.RecoveryConf),
-		maps.Equal(was.RecoveryConf, next.RecoveryConf))
+	add("postgresql.pg_hba", was.HBA, next.HBA)
+	add("postgresql.pg_ident", was.Ident, next.Ident)
+	add("postgresql.recovery_conf", formatKeyValues(was.RecoveryConf), formatKeyValues(next.RecoveryConf))
 	p.addFlagChange("postgresql.use_slots", was.UseSlots, next.UseSlots)
 	p.addFlagChange("postgresql.use_pg_rewind", was.UseRewind, next.UseRewind)
 }
@@ -256,9 +255,7 @@ func equalsCurrentSetting(row Parameter, value string) bool {
 	value = strings.TrimSpace(value)
 	switch row.Type {
 	case "bool":
-		a, ok1 := postgres.ParseBool(row.Setting)
-		b, ok2 := postgres.ParseBool(value)
-		return ok1 && ok2 && a == b
+		return isSameValue(row.Setting, value)
 	case "enum":
 		return strings.EqualFold(row.Setting, value)
 	case "integer", "real":
