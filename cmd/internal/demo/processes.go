@@ -1,7 +1,6 @@
 package demo
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/signal"
@@ -12,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // startOrphanReaper makes this process adopt and reap the processes that outlive an agent. They thus remain its
@@ -67,10 +68,10 @@ func descendants() []int {
 func memberProcesses(dir string) []int {
 	var pids []int
 	for _, pid := range descendants() {
-		cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
-		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
-		if strings.HasPrefix(cwd, dir) || bytes.Contains(args, []byte(dir)) || bytes.Contains(environ, []byte(dir)) {
+		cwd, _ := os.Readlink(osproc.ProcPath(pid, "cwd"))
+		args := osproc.ReadProc(pid, "cmdline")
+		environ := osproc.ReadProc(pid, "environ")
+		if strings.HasPrefix(cwd, dir) || strings.Contains(args, dir) || strings.Contains(environ, dir) {
 			pids = append(pids, pid)
 		}
 	}

@@ -3,13 +3,14 @@ package demo
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
 	"strconv"
 	"syscall"
+
+	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 )
 
 // chooseOSUserAndExecutable decides who runs the members, and from which executable. PostgreSQL refuses to run as root,
@@ -49,10 +50,5 @@ func copyProgram(from, to string) error {
 		return err
 	}
 	defer in.Close()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o700)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Chmod(0o755), out.Close())
+	return atomicfile.WriteFrom(to, in, 0o755)
 }
