@@ -35,10 +35,14 @@ const (
 
 // startUpgradeTask starts f as a task that has the data directory to itself.
 func (n *Node) startUpgradeTask(ctx context.Context, kind policy.TaskKind, member string, f func(context.Context) error) {
-	run := n.upgrade.ReserveForTask()
-	n.tasks.start(ctx, kind, member, func(ctx context.Context, _ *task) error {
-		return run(func() error { return f(ctx) })
+	release := n.upgrade.ReserveForTask()
+	t := n.tasks.start(ctx, kind, member, func(ctx context.Context, _ *task) error {
+		defer release()
+		defer n.upgrade.Lock()()
+		defer n.postgres.Lock()()
+		return f(ctx)
 	})
+	t.onDone = func(error) { release() } // A task fails without running if the state directory cannot be written.
 }
 
 func (n *Node) beginUpgradePrimary(ctx context.Context) error {

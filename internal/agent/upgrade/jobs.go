@@ -43,7 +43,7 @@ func (m *Member) StartJob(ctx context.Context, kind planned.UpgradeJobKind, chec
 	m.job = j
 	m.Host.Go(func() {
 		defer cancel()
-		defer m.lock()()
+		defer m.Lock()()
 		var check feature.UpgradeCheck
 		var err error
 		switch kind {

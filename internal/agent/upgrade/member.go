@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -116,21 +117,15 @@ func (m *Member) Progress() cluster.MemberUpgrade {
 	return cluster.MemberUpgrade{}
 }
 
-// ReserveForTask cancels the running job, and returns the function that the task must call exactly once. That function
-// runs f with exclusive use of the feature.Upgrader and the Controller.
-func (m *Member) ReserveForTask() (run func(f func() error) error) {
+// ReserveForTask cancels the running job, and marks the data directory as in use until the first call of release.
+func (m *Member) ReserveForTask() (release func()) {
 	m.tasks++
 	m.CancelJob()
-	return func(f func() error) error {
-		defer func() { m.tasks-- }()
-		defer m.lock()()
-		defer m.postgres.Lock()()
-		return f()
-	}
+	return sync.OnceFunc(func() { m.tasks-- })
 }
 
-// lock waits for the previous job or task, which has been canceled, and returns the function that releases the lock.
-func (m *Member) lock() (unlock func()) {
+// Lock waits for the previous job or task, which has been canceled, and returns the function that releases the lock.
+func (m *Member) Lock() (unlock func()) {
 	m.Host.Await(context.Background(), sched.NoTimeout, func() bool { return !m.inUse })
 	m.inUse = true
 	return func() { m.inUse = false }

@@ -94,6 +94,8 @@ func TestRestoreInPlaceKilledAtEveryStep(t *testing.T) {
 		"Restart":         "restart-postgres a; restart-postgres b",
 		"Reinit":          "reinit b",
 		"InstallFails":    "fail a restore-install restore-install restore-install; fail b restore-install restore-install restore-install",
+		"PrimaryDisk":     "hang-disk a 20s",
+		"StandbyDisk":     "hang-disk b 20s",
 		"Pause":           "pause on; run 10s; pause off",
 	}
 	for name, fault := range faults {

@@ -66,6 +66,8 @@ func TestUpgradeSurvivesFaults(t *testing.T) {
 		"Restart":         "restart-postgres a; restart-postgres b",
 		"Reinit":          "reinit b",
 		"DiskFails":       "fail a pg_upgrade upgrade-rollback upgrade-rollback upgrade-rollback upgrade-commit upgrade-commit upgrade-commit",
+		"PrimaryDisk":     "hang-disk a 20s",
+		"StandbyDisk":     "hang-disk b 20s",
 		"Pause":           "pause on; run 10s; pause off",
 	}
 	modes := []string{"synchronous_mode=quorum failsafe=on early=on", "synchronous_mode=true", "synchronous_mode=false"}
