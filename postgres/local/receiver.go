@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
@@ -45,7 +45,7 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 		pids, err := pgsql.QueryText(ctx, conn, receiverPIDsSQL)
 		if err == nil && pids != "" {
 			idlePolls = -1
-			err = terminateReceivers(pids)
+			s.terminateReceivers(strings.Fields(pids))
 		}
 		if err == nil && idlePolls < 1 {
 			err = osproc.Sleep(ctx, 10*time.Millisecond)
@@ -97,15 +97,11 @@ END $$`
 const receiverPIDsSQL = `SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = 'walreceiver'`
 
 // terminateReceivers terminates the WAL receivers. The startup process would do so only after replaying all received WAL.
-func terminateReceivers(pids string) error {
-	for text := range strings.FieldsSeq(pids) {
-		pid, err := strconv.Atoi(text)
-		if err == nil {
-			err = osproc.Kill(pid, syscall.SIGTERM)
-		}
-		if err != nil && !errors.Is(err, syscall.ESRCH) {
-			return err
+// pids are those that PostgreSQL reports, which are not the agent's if it runs in a PID namespace.
+func (s *Server) terminateReceivers(pids []string) {
+	for _, c := range s.dir.ServerProcesses() {
+		if slices.Contains(pids, strconv.Itoa(c.InnerPID)) {
+			c.Terminate()
 		}
 	}
-	return nil
 }

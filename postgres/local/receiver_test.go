@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -88,6 +89,29 @@ func TestStopReceivingWithoutReplay(t *testing.T) {
 			require.Equal(t, received, b.sql("SELECT pg_last_wal_receive_lsn()"))
 		})
 	}
+}
+
+// TestStopReceivingInPIDNamespace runs the standby as fence.pid_namespace does, so that the PID that PostgreSQL reports for its WAL
+// receiver means another process to the agent. Replay is paused, because the startup process would stop the receiver itself.
+func TestStopReceivingInPIDNamespace(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	b := newRig(t, "15", nil).follow(a)
+	b.proc.Stop(syscall.SIGINT)
+	command, err := b.Command(t.Context(), postgres.RoleReplica)
+	b.must(err)
+	command.Args = append([]string{"--map-current-user", "--pid", "--kill-child", command.Path}, command.Args...)
+	command.Path = "unshare"
+	b.proc = pgtest.Start(t, command)
+	b.eventually("the standby streams", func() bool { return b.Observe(t.Context()).Streaming })
+	b.sql("SELECT pg_wal_replay_pause()")
+	b.eventually("replay is paused", func() bool { return b.sql("SELECT pg_get_wal_replay_pause_state()") == "paused" })
+
+	_, err = b.Configure(t.Context(), b.settings(), postgres.RoleReplica, postgres.Upstream{})
+	b.must(err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	b.must(b.StopReceiving(ctx))
+	require.Empty(t, b.sql(receiverPIDsSQL))
 }
 
 // TestNoUpstream checks that a replica without an upstream ignores primary_conninfo in the base file.
