@@ -58,7 +58,8 @@ func (in *Inspector) conflictingTimeline(ctx context.Context, from postgres.Sour
 
 // timelineStartMatches reports whether a timeline starts with the same record locally and on the source.
 func (in *Inspector) timelineStartMatches(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
-	first := bytesThroughRecordHeader(at.LSN, segment)
+	var first int
+	at.LSN, first = recordHeaderRange(at.LSN, wal.LSN(segment))
 	own, err := fsutil.ReadAt(in.dir.WALFile(at.Timeline.SegmentName(at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
@@ -78,15 +79,18 @@ type matchedTimelineStart struct {
 	start wal.Position
 }
 
-// bytesThroughRecordHeader returns the number of bytes from at to the end of the record header there, including page
-// headers (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
-func bytesThroughRecordHeader(at wal.LSN, segment uint64) int {
-	const page, record, short, long = 8192, 24, 24, 40
-	switch in := uint64(at) % page; {
-	case uint64(at)%segment == 0:
-		return long + record
-	case in == 0 || in+record > page:
-		return short + record
+// recordHeaderRange returns a range of WAL that includes the checksum of the record at the given position, which is the last field
+// of its header (xlogrecord.h in the PostgreSQL source). The range lies within one page, and so within one segment file.
+func recordHeaderRange(at, segmentSize wal.LSN) (start wal.LSN, length int) {
+	remaining := wal.LSN(recordHeaderSize)
+	if room := datadir.PageSize - at%datadir.PageSize; room < remaining {
+		at += room
+		remaining -= room
 	}
-	return record
+	if at%datadir.PageSize == 0 {
+		remaining += datadir.HeaderSizeOfPage(at, segmentSize)
+	}
+	return at, int(remaining)
 }
+
+const recordHeaderSize = 24
