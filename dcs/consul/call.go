@@ -13,8 +13,9 @@ import (
 // idle connections, which may be dead too.
 func hedgedCall[R any](ctx context.Context, s *Store, m hedged.RetryPolicy, do func(context.Context, *api.Client) (R, error)) (R,
 	error) {
-	caller := &hedged.Caller[*endpoint]{Endpoints: s.pool.All, Deprioritize: s.pool.Deprioritize, OnSlowResponse: s.pool.close, StoreContext: s.ctx,
-		Timeout: s.config.Timeout}
+	caller := &hedged.Caller[*endpoint]{Endpoints: s.pool.All, Deprioritize: s.pool.Deprioritize, StoreContext: s.ctx,
+		OnSlowResponse: func() { s.pool.transport.Load().CloseIdleConnections() },
+		Timeout:        s.config.Timeout}
 	return hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
 		n := requestTrace{sent: sent}

@@ -213,6 +213,25 @@ func TestUnresponsive(t *testing.T) {
 	}
 }
 
+// A slow response closes the idle connections once. Later calls share a connection again.
+func TestConnectionsAreReusedAfterSlowResponse(t *testing.T) {
+	f := &fake{path: "/v1/txn", list: []response{respond(200, committed)}}
+	s := openFake(t, Config{}, &fake{path: "/v1/txn", list: []response{nil}}, f)
+	const calls = 20
+	connections := map[string]bool{}
+	for range calls {
+		if _, err := s.Commit(within(t, 3*time.Second), putFenced); err != nil {
+			t.Fatal(err)
+		}
+		f.mu.Lock()
+		connections[f.last.RemoteAddr] = true
+		f.mu.Unlock()
+	}
+	if len(connections) > calls/2 {
+		t.Errorf("%d calls used %d connections", calls, len(connections))
+	}
+}
+
 // If the first of two endpoints is unresponsive or down, the second is tried in time and then preferred.
 func TestSecondEndpoint(t *testing.T) {
 	for _, first := range []response{nil, hangUp, respond(500, "No cluster leader")} {
