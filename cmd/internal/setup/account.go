@@ -91,7 +91,8 @@ func (a account) applyToCommand(cmd *exec.Cmd) *exec.Cmd {
 		for _, group := range a.groups {
 			credential.Groups = append(credential.Groups, uint32(group))
 		}
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: credential}
+		cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
+		cmd.SysProcAttr.Credential = credential
 	}
 	return cmd
 }

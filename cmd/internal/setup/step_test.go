@@ -1,7 +1,9 @@
 package setup
 
 import (
+	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -13,4 +15,12 @@ func TestStepNeedsNoUsableTMPDIR(t *testing.T) {
 	dir, err := createTempDir(filepath.Join(home, "pg1", "data"))
 	require.NoError(t, err)
 	require.Equal(t, home, filepath.Dir(dir))
+}
+
+// A step that outlived a killed init would go on restoring into the directory that the next init empties.
+func TestSwitchingAccountKeepsParentDeathSignal(t *testing.T) {
+	cmd := &exec.Cmd{SysProcAttr: &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}}
+	account{switches: true, uid: 7}.applyToCommand(cmd)
+	require.Equal(t, syscall.SIGKILL, cmd.SysProcAttr.Pdeathsig)
+	require.EqualValues(t, 7, cmd.SysProcAttr.Credential.Uid)
 }
