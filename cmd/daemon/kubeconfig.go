@@ -94,7 +94,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 		if u.Name != user {
 			continue
 		}
-		k.Token, k.TokenFile = u.User.Token, u.User.TokenFile
+		k.Token, k.TokenFile = u.User.Token, resolveAgainst(dir, u.User.TokenFile)
 		if u.User.Exec != nil {
 			k.TokenSource = u.User.Exec.tokenSource(dir)
 		}
@@ -126,8 +126,13 @@ func dataOrFile(dir, file, data string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
 	}
-	if !filepath.IsAbs(file) {
-		file = filepath.Join(dir, file)
+	return os.ReadFile(resolveAgainst(dir, file))
+}
+
+// resolveAgainst returns the path of a file that a kubeconfig file in dir names. An empty name stays empty.
+func resolveAgainst(dir, file string) string {
+	if file == "" || filepath.IsAbs(file) {
+		return file
 	}
-	return os.ReadFile(file)
+	return filepath.Join(dir, file)
 }

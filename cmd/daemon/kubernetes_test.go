@@ -90,12 +90,13 @@ contexts:
 clusters:
 - {name: c, cluster: {server: 'https://a:6443', certificate-authority: ca.crt}}
 users:
-- {name: by-token, user: {token: secret}}
+- {name: by-token, user: {token: secret, tokenFile: token}}
 - {name: by-certificate, user: {client-certificate-data: `+data("me.crt")+`, client-key-data: `+data("me.key")+`}}
 `), 0o600))
 	require.NoError(t, loadKubeconfig(&k, ""))
 	require.Equal(t, []string{"https://a:6443"}, k.Addresses)
 	require.Equal(t, "secret", k.Token)
+	require.Equal(t, filepath.Join(filepath.Dir(file), "token"), k.TokenFile)
 	require.NotNil(t, k.TLS.RootCAs)
 	require.Empty(t, k.TLS.Certificates)
 	k = kubernetes.Config{}
