@@ -45,22 +45,13 @@ func (s *session) connectForParameters(ctx context.Context, m admin.Member) (*pg
 	if account.Username == "" {
 		account = pg.Superuser
 	}
-	info := fmt.Sprintf("host=%s port=%d", quoteConnValue(m.Host), m.Port)
-	for name, value := range map[string]string{
-		"sslmode": account.SSLMode, "sslrootcert": account.SSLRootCert, "sslcert": account.SSLCert, "sslkey": account.SSLKey,
-		"channel_binding": account.ChannelBinding, "user": account.Username, "dbname": cmp.Or(pg.Database, "postgres"),
-	} {
-		info += " " + name + "=" + quoteConnValue(value)
+	withoutEnvironment := func(info string) (*pgconn.Config, error) {
+		return pgenv.ParseConfig("sslcert='' sslkey='' sslrootcert='' " + info)
 	}
-	config, err := pgenv.ParseConfig(info)
+	config, err := accountConfig(withoutEnvironment, account, m.Host, m.Port, cmp.Or(pg.Database, "postgres"))
 	if err != nil {
 		return nil, err
 	}
-	if err := applyLibpqOnlyOptions(config, account); err != nil {
-		return nil, err
-	}
-	config.Password = account.Password
-	config.LookupFunc = hostcache.LookupHost
 	// These settings override the defaults of the server, the database and the role, which are meant for clients.
 	config.RuntimeParams = map[string]string{"application_name": "pgregent", "role": "none", "statement_timeout": "0",
 		"default_transaction_isolation": "read committed"}
@@ -76,25 +67,12 @@ func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, 
 	} else if dir := socketDirOf(pg.DataDir); dir != "" && pg.ManageAccounts && m.Name == s.config.Name {
 		host, account.ChannelBinding = dir, "" // There, peer authentication admits the agent's operating system user.
 	}
-	info := fmt.Sprintf("host=%s port=%d connect_timeout=10", quoteConnValue(host), m.Port)
-	for name, value := range map[string]string{
-		"dbname": database, "user": account.Username, "password": account.Password, "channel_binding": account.ChannelBinding,
-		"sslmode": account.SSLMode, "sslcert": account.SSLCert, "sslkey": account.SSLKey, "sslrootcert": account.SSLRootCert,
-		"sslnegotiation": account.SSLNegotiation, "sslpassword": account.SSLPassword,
-	} {
-		if value != "" {
-			info += " " + name + "=" + quoteConnValue(value)
-		}
-	}
 	parse := pgconn.ParseConfig
 	if pg.ManageAccounts { // Managed accounts need no variable at all.
 		parse = pgenv.ParseConfig
 	}
-	config, err := parse(info)
+	config, err := accountConfig(parse, account, host, m.Port, database)
 	if err != nil {
-		return nil, err
-	}
-	if err := applyLibpqOnlyOptions(config, account); err != nil {
 		return nil, err
 	}
 	// These settings override the defaults of the database, which its owner chooses.
@@ -109,6 +87,27 @@ func (s *session) connectForLoad(ctx context.Context, m admin.Member, database, 
 		defer func() { _ = syscall.Seteuid(0) }()
 	}
 	return pgconn.ConnectConfig(ctx, config)
+}
+
+// accountConfig returns the settings for a connection with all options of an account. parse supplies those that the account lacks.
+func accountConfig(parse func(string) (*pgconn.Config, error), account local.Credentials, host string, port int,
+	database string) (*pgconn.Config, error) {
+	info := fmt.Sprintf("host=%s port=%d connect_timeout=10", quoteConnValue(host), port)
+	for name, value := range map[string]string{
+		"dbname": database, "user": account.Username, "password": account.Password, "channel_binding": account.ChannelBinding,
+		"sslmode": account.SSLMode, "sslcert": account.SSLCert, "sslkey": account.SSLKey, "sslrootcert": account.SSLRootCert,
+		"sslnegotiation": account.SSLNegotiation, "sslpassword": account.SSLPassword,
+	} {
+		if value != "" {
+			info += " " + name + "=" + quoteConnValue(value)
+		}
+	}
+	config, err := parse(info)
+	if err != nil {
+		return nil, err
+	}
+	config.LookupFunc = hostcache.LookupHost
+	return config, applyLibpqOnlyOptions(config, account)
 }
 
 // applyLibpqOnlyOptions enforces the options that pgconn lacks: sslcrl, sslcrldir and gssencmode.
