@@ -136,6 +136,22 @@ func TestForecastStatesDoubtsAboutPromotion(t *testing.T) {
 	}
 }
 
+// The third candidate has a majority only with the votes of both members whose promotions have failed.
+func TestForecastCountsVotesOfFailedCandidates(t *testing.T) {
+	f := healthy()
+	f.configure(`,"failsafe_mode":true`)
+	f.keys["lease"] = strings.Replace(f.keys["lease"], "{", `{"members":["pg1","pg2","pg3","pg4","pg5"],`, 1)
+	f.keys["members/pg4"] = f.keys["members/pg3"]
+	last := *healthy().pg3
+	last.Name = "pg4"
+	report(f.pg2, problemcode.PromotionBlocked)
+	report(f.pg3, problemcode.PromotionBlocked)
+	last.Status.Received--
+	f.Members = append(f.Members, last)
+	result := f.evaluate()
+	require.True(t, result.Failover.Possible, result.Text())
+}
+
 // An idle replica has not tried to write, so only the leader's failure is a fact.
 func TestForecastPresumesDCSWriteErrorOfIdleReplica(t *testing.T) {
 	f := healthy()

@@ -172,7 +172,8 @@ func (w *simulation) failoverHingesOnFailingPromotion(next *simMember, snap dcs.
 		return false
 	}
 	retry := newSimulationWithDCSFailures(snap, statuses, append(slices.Clone(w.failedMembers), next.Member))
-	retry.voteOnlyMembers = []string{next.Member} // The agent of the failed candidate keeps running, and still votes.
+	// The agents of the failed candidates keep running, and still vote.
+	retry.voteOnlyMembers = slices.Concat(retry.voteOnlyMembers, w.voteOnlyMembers, []string{next.Member})
 	other := retry.run()
 	return other == nil || !other.isRunning() || retry.failoverHingesOnFailingPromotion(other, snap, statuses)
 }
