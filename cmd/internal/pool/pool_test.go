@@ -231,7 +231,7 @@ func testSessionLifetime(t *testing.T, c Config) {
 	conn := start(t, c).mustConnect()
 	sessions := map[int]bool{}
 	for deadline := time.Now().Add(2 * time.Minute); len(sessions) < 2; {
-		_ = osproc.Sleep(t.Context(), 100*time.Millisecond) // This paces the load.
+		time.Sleep(100 * time.Millisecond) //nolint:forbidigo // This paces the load.
 		require.True(t, time.Now().Before(deadline), "the session is still in use")
 		var pid int
 		require.NoError(t, conn.QueryRow(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
@@ -259,7 +259,7 @@ func testReloadDuringLogin(t *testing.T, c Config) {
 	defer console.Close()
 	reloaded := make(chan error, 1)
 	go func() { reloaded <- console.Reload() }()
-	_ = osproc.Sleep(t.Context(), 100*time.Millisecond) // A reload that does not wait happens in this time.
+	time.Sleep(100 * time.Millisecond) //nolint:forbidigo // A reload that does not wait happens in this time.
 	upstream, err := net.Dial("tcp", server)
 	require.NoError(t, err)
 	defer func() { _ = upstream.Close() }()
