@@ -27,7 +27,7 @@ func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 // canceled, the process group is killed and the error wraps the context's cause. If the program fails, the error
 // includes its exit status. Its output goes to the standard error of the calling process.
 func Run(ctx context.Context, line string, args ...string) error {
-	words, err := parseCommandLine(line)
+	words, err := Parse(line)
 	if err != nil {
 		return err
 	}
@@ -56,15 +56,15 @@ func Run(ctx context.Context, line string, args ...string) error {
 // Check returns an error if Run could not start the command line, because the line is invalid, or because the program or
 // its interpreter is missing or not executable. It runs nothing.
 func Check(line string) error {
-	words, err := parseCommandLine(line)
+	words, err := Parse(line)
 	if err != nil {
 		return err
 	}
 	return osproc.CheckProgram(words[0])
 }
 
-// parseCommandLine is like Split, but requires a program.
-func parseCommandLine(line string) ([]string, error) {
+// Parse is like Split, but requires a program.
+func Parse(line string) ([]string, error) {
 	words, err := Split(line)
 	if err == nil && len(words) == 0 {
 		err = errors.New("no program specified")

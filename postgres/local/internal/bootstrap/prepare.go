@@ -73,9 +73,9 @@ func (b *Bootstrapper) runPostBootstrap(ctx context.Context) error {
 	if b.cfg.PostBootstrap == "" {
 		return nil
 	}
-	words, err := cmdline.Split(b.cfg.PostBootstrap)
-	if err != nil || len(words) == 0 {
-		return fmt.Errorf("invalid post_bootstrap command %q: %w", b.cfg.PostBootstrap, err)
+	words, err := cmdline.Parse(b.cfg.PostBootstrap)
+	if err != nil {
+		return fmt.Errorf("post_bootstrap: %w", err)
 	}
 	host, port := b.client.SuperuserAddress()
 	env, remove, err := b.client.CreateScriptPassFile(b.client.WorkingCredentials(pgclient.Superuser), host, port)

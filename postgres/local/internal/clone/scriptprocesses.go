@@ -22,9 +22,9 @@ const scriptServerStopTimeout = 30 * time.Minute
 // succeeds, its background processes keep running until KillScriptProcesses is called: a script may leave pg_receivewal
 // behind to collect WAL until the replica streams.
 func (cl *Cloner) RunUserCommand(ctx context.Context, line string, args, env []string) error {
-	words, err := cmdline.Split(line)
-	if err != nil || len(words) == 0 {
-		return fmt.Errorf("invalid script command: %w", err)
+	words, err := cmdline.Parse(line)
+	if err != nil {
+		return err
 	}
 	_, err = cl.programs.Run(ctx, programs.Invocation{Program: words[0], Args: append(words[1:], args...), Dir: ".", IsUserProgram: true, EchoOutput: true,
 		Env: append(env, cl.scriptTagEnv()), StallTimeout: cl.programs.RemoteStallTimeout, ProgressDir: cl.dir.Path})
