@@ -40,18 +40,22 @@ func awaitAnnouncementByOtherHost(ctx context.Context, link *netlink.LinkAttrs, 
 
 // listenForAnnouncements opens a socket that receives address announcements on the link.
 func listenForAnnouncements(link *netlink.LinkAttrs, ip netip.Addr) (fd int, err error) {
+	domain, kind, protocol := unix.AF_PACKET, unix.SOCK_DGRAM, 0
 	if ip.Is6() {
-		fd, err = unix.Socket(unix.AF_INET6, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_ICMPV6)
-		if err != nil {
-			return 0, err
-		}
-		return fd, unix.BindToDevice(fd, link.Name)
+		domain, kind, protocol = unix.AF_INET6, unix.SOCK_RAW, unix.IPPROTO_ICMPV6
 	}
-	fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
+	if fd, err = unix.Socket(domain, kind|unix.SOCK_CLOEXEC, protocol); err != nil {
 		return 0, err
 	}
-	return fd, unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ARP), Ifindex: link.Index})
+	if ip.Is6() {
+		err = unix.BindToDevice(fd, link.Name)
+	} else {
+		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ARP), Ifindex: link.Index})
+	}
+	if err != nil {
+		_ = unix.Close(fd)
+	}
+	return fd, err
 }
 
 func networkOrder(v uint16) uint16 {

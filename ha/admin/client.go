@@ -116,7 +116,7 @@ func (c Config) validate() error {
 
 // usesOnlyTLS reports whether the members are known only from https URLs.
 func (c Config) usesOnlyTLS() bool {
-	isPlain := func(member string) bool { u, _ := url.Parse(member); return u.Scheme != "https" }
+	isPlain := func(member string) bool { u, err := url.Parse(member); return err != nil || u.Scheme != "https" }
 	return c.OpenDCS == nil && !slices.ContainsFunc(c.Members, isPlain)
 }
 

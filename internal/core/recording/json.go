@@ -211,7 +211,10 @@ func setCompositeFromJSON(v reflect.Value, from any) error {
 		return nil
 	case v.Kind() == reflect.Slice && named:
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
-			entry, _ := entries[name].(map[string]any)
+			entry, ok := entries[name].(map[string]any)
+			if !ok {
+				return fmt.Errorf("recorded decision: %s is not an object", name)
+			}
 			entry = maps.Clone(entry)
 			entry[nameField] = name
 			list = append(list, entry)
