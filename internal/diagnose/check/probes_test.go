@@ -28,3 +28,18 @@ func TestLoginTimeoutIsNotAFailure(t *testing.T) {
 	require.Equal(t, problemcode.NotTested, result.Findings[0].Code)
 	require.Contains(t, result.Writes, "unknown")
 }
+
+// The leader's own probes use a local connection, so only the standbys notice that its advertised address is wrong.
+func TestLeaderThatNoStandbyCanConnectTo(t *testing.T) {
+	writes := func(standbys int, sqlState string) string {
+		f := healthy()
+		for _, m := range []*Member{f.pg2, f.pg3}[:standbys] {
+			failProbe(m, feature.ProbeReplication, "pg1")
+			m.Probes.Results[0].SQLState = sqlState
+		}
+		return f.evaluate().Writes
+	}
+	require.Contains(t, writes(2, ""), "may be unable to connect")
+	require.Contains(t, writes(1, ""), "can write")
+	require.Contains(t, writes(2, "28P01"), "can write", "the server has responded")
+}

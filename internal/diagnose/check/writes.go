@@ -41,6 +41,8 @@ func (e *evaluation) describeWrites() string {
 	case has(problemcode.NewSessionsFail, problemcode.NewSessionsBlocked, problemcode.DatabaseUnavailable, problemcode.CertificateExpired,
 		problemcode.RouteBroken):
 		return "applications may be unable to connect to the primary, " + name
+	case e.noMemberConnectsTo(name):
+		return "applications may be unable to connect to the primary, " + name + ", because no other member can"
 	case has(problemcode.DefaultReadOnly, problemcode.DatabaseReadOnly):
 		return "applications may be unable to write, because sessions on " + name + " are read-only by default"
 	case e.hasFinding(problemcode.FailoverImpossible), e.isDCSOutage():
@@ -51,6 +53,15 @@ func (e *evaluation) describeWrites() string {
 		return "applications can write to " + name + ", but the cluster has a critical problem"
 	}
 	return "applications can write to " + name
+}
+
+// noMemberConnectsTo reports whether all other members have probed the address of a member's server, and none has had a response.
+func (e *evaluation) noMemberConnectsTo(name string) bool {
+	return len(e.Members) > 1 && !slices.ContainsFunc(e.Members, func(m Member) bool {
+		r, failed := m.Probes.FailedReplication(name)
+		hasNoResponse := failed && r.SQLState == ""
+		return m.Name != name && !hasNoResponse
+	})
 }
 
 // statusPage returns the URL of the status page of a member that has responded, preferably the leader's, or "".
