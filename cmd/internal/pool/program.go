@@ -120,7 +120,7 @@ func (p *process) run(ctx context.Context) error {
 			attributes := []any{"message", message}
 			if strings.Contains(message, "password authentication failed for user") {
 				attributes = append(attributes, "remedy", "give the pool the role's current password, in PGPASSWORD or --pool-users; "+
-					"if it has that, the password has expired, which only PostgreSQL's log says")
+					"if it has that, PostgreSQL's log names the cause, such as a password that has expired or is stored as an MD5 hash")
 			}
 			limit.Do(func() { p.Log.Warn("PgBouncer reports a problem", attributes...) })
 		}
