@@ -120,6 +120,10 @@ type Status struct {
 	// It is higher than Version after a minor upgrade of the packages.
 	InstalledVersion int
 
+	// ConnURL is the address of the running server, or empty if that is unknown. It differs from [Paths.ConnURL] between a change
+	// of the port and the next restart.
+	ConnURL string
+
 	// Responding reports whether the status query succeeded. If not, the SQL fields are zero and Err holds the cause:
 	// ErrNotRunning, ErrStarting, or another error.
 	Responding bool

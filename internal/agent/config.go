@@ -105,6 +105,8 @@ type Config struct {
 	BackupStatus func() backup.Status
 	// Judge, if not nil, evaluates the health of the cluster for the metrics and the overview.
 	Judge Judge
+
+	isConnURLOverridden bool // ConnURL is not the controller's
 }
 
 // noPeers is the client of a node that contacts no other member.
@@ -258,6 +260,7 @@ func (c *Config) checkAndDefaultPaths(refuse func(string, ...any)) {
 		refuse("Config.Fence.DataDir %q differs from %q in Config.Postgres: omit the field", c.Fence.DataDir, p.DataDir)
 	}
 	c.ConnURL = cmp.Or(c.ConnURL, p.ConnURL)
+	c.isConnURLOverridden = c.ConnURL != p.ConnURL
 	c.StateDir = cmp.Or(c.StateDir, p.StateDir)
 	if in, err := filepath.Rel(p.DataDir, c.StateDir); err == nil && in != ".." && !strings.HasPrefix(in, "../") {
 		refuse("invalid Config.StateDir %q: must be outside the data directory %q, which a clone replaces",

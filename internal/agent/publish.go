@@ -297,13 +297,22 @@ func (n *Node) publishNewSlots(ctx context.Context) {
 	n.applySnapshot(n.store.Snapshot.Apply(txn, res), sent)
 }
 
+// connURL returns the address to advertise. That of the running server takes precedence over the controller's configured one,
+// because proxies and standbys would leave a working server for a port on which it does not listen yet.
+func (n *Node) connURL() string {
+	if n.cfg.isConnURLOverridden {
+		return n.cfg.ConnURL
+	}
+	return cmp.Or(n.server.ConnURL, n.cfg.ConnURL)
+}
+
 // localMember returns the content of this member's key.
 func (n *Node) localMember() cluster.Member {
 	s := n.server.Status
 	state, role := n.stateAndRole()
 	_, isLeader := n.lease.LatestEpoch()
 	m := cluster.Member{
-		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
+		Name: n.cfg.Name, ConnURL: n.connURL(), APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
 		Site:                 n.cfg.Site,
 		NoVote:               n.failsafe.VoterStateLost(),

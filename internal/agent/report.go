@@ -108,7 +108,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 			Slots: slots, Archived: archived, Fence: n.guard.FenceStatus(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Site: n.cfg.Site, Tags: n.config.Tags(),
-		APIURL: n.cfg.APIURL, ConnURL: n.cfg.ConnURL,
+		APIURL: n.cfg.APIURL, ConnURL: n.connURL(),
 		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.StatusAge()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snapshot, ClusterAt: n.store.ReadWallTime,

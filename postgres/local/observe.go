@@ -154,10 +154,11 @@ func (s *Server) observe(ctx context.Context, known *cachedDataDirState) postgre
 	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.dataProblem, seen.control.Control, seen.disks
 	st.Incomplete = seen.missingParts
 	st.Problems = seen.problems
+	st.ConnURL = seen.connURL
 	st.InstalledVersion = seen.installedVersion
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems}
+			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missingParts, Problems: st.Problems, ConnURL: st.ConnURL}
 		st.Recovering = s.crashRecoveryPosition(ctx, st)
 		s.trackLockout(ctx, &st, s.pidFileSaysReady(context.WithoutCancel(ctx)))
 		s.trackStreamingFailure(ctx, st)

@@ -21,6 +21,7 @@ type dataDirState struct {
 	pidFile          pgproc.PIDFile
 	exitReason       string // why the server last exited
 	disks            []postgres.Disk
+	connURL          string // see postgres.Status.ConnURL
 	missingParts     string // see postgres.Status.Incomplete
 	installedVersion int    // see postgres.Status.InstalledVersion
 	problems         []problem.Problem
@@ -75,6 +76,8 @@ func (s *Server) observeDataDir() dataDirState {
 	s.serverLog.ScanAndRotate()
 	if !pgproc.IsPostmaster(seen.pidFile.PID, s.cfg.DataDir) {
 		seen.exitReason = s.serverLog.ExitReason()
+	} else if isTranslated := s.peerPort != s.port; !isTranslated && seen.pidFile.TCPPort != 0 {
+		seen.connURL = s.connURL(seen.pidFile.TCPPort)
 	}
 	return seen
 }

@@ -153,9 +153,12 @@ func (s *Server) Capabilities() postgres.Capabilities {
 
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {
-	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(s.peerHost, strconv.Itoa(s.peerPort)),
-		Path: "/" + s.cfg.Database}
-	return postgres.Paths{DataDir: s.cfg.DataDir, StateDir: s.cfg.StateDir, ConnURL: u.String()}
+	return postgres.Paths{DataDir: s.cfg.DataDir, StateDir: s.cfg.StateDir, ConnURL: s.connURL(s.peerPort)}
+}
+
+func (s *Server) connURL(port int) string {
+	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(s.peerHost, strconv.Itoa(port)), Path: "/" + s.cfg.Database}
+	return u.String()
 }
 
 // checkDataDir rejects a data directory of another major version or another owner.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
@@ -57,6 +58,35 @@ func TestDetach(t *testing.T) {
 		c.NewNode("nobody").ConfigFile).CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "no agent is running for the data directory")
+}
+
+// TestPortChangesWithRestart checks that a member advertises a new port only when PostgreSQL listens on it. Proxies and standbys
+// would otherwise leave a working primary as soon as its agent has read the new configuration.
+func TestPortChangesWithRestart(t *testing.T) {
+	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 2, BootstrapDCS: fastConfig})
+	c.StartAll()
+	leader := c.AwaitLeader()
+	advertised := func() (port int, isRestartPending bool) {
+		m, _ := c.State().Member(leader.Name)
+		_, port = m.HostPort()
+		return port, m.PendingRestart
+	}
+	next := postgrestest.FreePort(t)
+	leader.ReplaceInConfig(fmt.Sprint(":", leader.PGPort), fmt.Sprint(":", next))
+	run(t, "detach", leader.ConfigFile)
+	leader.Wait(10 * time.Second)
+	leader.Start()
+	rig.Eventually(t, time.Minute, "a restart is pending", func() bool {
+		port, isPending := advertised()
+		require.NotEqual(t, next, port)
+		return isPending
+	})
+
+	code, text := leader.Post("/restart", "{}")
+	require.Equal(t, http.StatusOK, code, text)
+	leader.PGPort = next
+	rig.Eventually(t, time.Minute, "the new port is advertised", func() bool { port, _ := advertised(); return port == next })
+	c.AwaitReplayed()
 }
 
 // fenceOf returns the "pgregent" object of GET /patroni.

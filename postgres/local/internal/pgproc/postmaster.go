@@ -16,8 +16,9 @@ import (
 
 // PIDFile holds the contents of postmaster.pid (miscadmin.h in the PostgreSQL source).
 type PIDFile struct {
-	PID    int
-	Status string // "starting", "ready", "standby", "stopping"; empty until it is first written
+	PID     int
+	TCPPort int    // 0 unless the server listens on TCP
+	Status  string // "starting", "ready", "standby", "stopping"; empty until it is first written
 }
 
 // ErrInvalidPID reports that postmaster.pid exists but contains no valid PID.
@@ -54,6 +55,9 @@ func ReadRawPIDFile(dataDir string) (PIDFile, error) {
 		return PIDFile{}, ErrInvalidPID
 	}
 	p := PIDFile{PID: pid}
+	if len(lines) > 5 && lines[5] != "" {
+		p.TCPPort, _ = strconv.Atoi(lines[3])
+	}
 	if len(lines) > 7 {
 		p.Status = strings.TrimSpace(lines[7])
 	}
