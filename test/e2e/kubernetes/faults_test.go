@@ -4,9 +4,13 @@ package kubernetes
 
 import (
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // fault happens to the leader of a healthy cluster, and ends by itself.
@@ -21,6 +25,17 @@ func (f fault) awaitSuccessor() {
 	f.Helper()
 	before := f.client.history()[0].timeline
 	f.awaitCommit(f.client, "a new primary commits", func(c commit) bool { return c.timeline > before })
+}
+
+// requireGuideFindsPrimary runs the command with which the guide selects the primary's Pod.
+func (f fault) requireGuideFindsPrimary() {
+	f.Helper()
+	guide, err := os.ReadFile("../../../docs/kubernetes.md")
+	require.NoError(f, err)
+	command := regexp.MustCompile(`"\$\(kubectl (.+)\)" -- psql`).FindStringSubmatch(string(guide))
+	require.NotNil(f, command)
+	primary := f.kubectl(strings.Fields(command[1])...)
+	require.Equal(f, "f", strings.TrimSpace(f.kubectl("exec", primary, "--", "psql", "-Atc", "SELECT pg_is_in_recovery()")))
 }
 
 var faults = []struct {
@@ -58,6 +73,7 @@ var faults = []struct {
 		f.lab("crash", f.node)
 		defer f.lab("boot", f.node)
 		f.awaitSuccessor()
+		f.requireGuideFindsPrimary()
 	}},
 	{"partitioned node", func(f fault) {
 		f.lab("link", f.node, "down")
