@@ -119,6 +119,7 @@ type DefectKind string
 // Kinds of defects.
 const (
 	DefectDamagedBackup DefectKind = "damaged_backup"
+	DefectBadPages      DefectKind = "bad_pages"   // a backup has copied damaged pages of the database
 	DefectArchiveGap    DefectKind = "archive_gap" // a WAL segment is missing or damaged
 	DefectStrayTimeline DefectKind = "stray_timeline"
 )

@@ -242,11 +242,15 @@ func (e *evaluation) checkRestoreTest(s backup.Status) {
 // checkDefects reports damage, gaps and stray timelines. Once a later backup does not depend on them, nothing is left for an
 // operator to do, and they are only noted.
 func (e *evaluation) checkDefects(s backup.Status) {
-	var current, superseded []string
+	var current, superseded, badPages []string
 	remedy := "find out what damaged the repository or overrode archive_command, then run `pgregent backup run --full`"
 	for _, d := range s.Defects {
 		if d.Superseded {
 			superseded = append(superseded, d.Detail)
+			continue
+		}
+		if d.Kind == backup.DefectBadPages {
+			badPages = append(badPages, d.Detail)
 			continue
 		}
 		current = append(current, d.Detail)
@@ -254,6 +258,10 @@ func (e *evaluation) checkDefects(s backup.Status) {
 			remedy = "unless a standby was promoted by hand, find and stop the other server that archives to this repository; " +
 				"then move to a later timeline with `pgregent switchover`, and run `pgregent backup run --full`"
 		}
+	}
+	if len(badPages) > 0 {
+		e.addFinding(problemcode.ChecksumFailed, "", "the database was damaged when it was backed up: "+printableList(badPages),
+			"run `pgregent check --deep`, repair the member that it names, and then run `pgregent backup run --full`")
 	}
 	if len(current) > 0 {
 		e.addFinding(problemcode.RepositoryDefect, "", "the repository has a defect: "+printableList(current), remedy)

@@ -140,6 +140,9 @@ var backupTests = []evaluateTest{
 	{"a gap in the archive", func(f *fixture) {
 		f.backedUp().Defects = []backup.Defect{{Kind: backup.DefectArchiveGap, Detail: "a segment is missing"}}
 	}, Warning, "repository_defect"},
+	{"a backup has met a damaged page", func(f *fixture) {
+		f.backedUp().Defects = []backup.Defect{{Kind: backup.DefectBadPages, Detail: "F2"}}
+	}, Warning, "checksum_failed"},
 	{"a superseded defect", func(f *fixture) {
 		f.backedUp().Defects = []backup.Defect{{Kind: backup.DefectDamagedBackup, Detail: "F0", Superseded: true}}
 	}, OK, "repository_defect"},

@@ -16,7 +16,11 @@ func (inv *inventory) damagedBackups() (found []backup.Defect) {
 	latest, _ := inv.latest(inv.current)
 	for _, b := range inv.catalog.Backups {
 		if flaw := inv.flawOf(b); flaw != "" {
-			found = append(found, backup.Defect{Kind: backup.DefectDamagedBackup, Detail: "backup " + b.Label + " " + flaw,
+			kind := backup.DefectDamagedBackup
+			if flaw == badPagesFlaw {
+				kind = backup.DefectBadPages
+			}
+			found = append(found, backup.Defect{Kind: kind, Detail: "backup " + b.Label + " " + flaw,
 				Superseded: latest.StartedAt.After(b.StartedAt)})
 		}
 	}

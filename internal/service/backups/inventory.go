@@ -95,6 +95,8 @@ func (inv *inventory) add(b backup.Backup) (unusable string) {
 	return unusable
 }
 
+const badPagesFlaw = "contains pages with a wrong checksum"
+
 // flawOf returns what is wrong with a backup's own files, as the predicate of a sentence, or "".
 func (inv *inventory) flawOf(b backup.Backup) string {
 	if i := slices.IndexFunc(inv.manifest.Damage, func(d backup.Damage) bool { return d.Label == b.Label }); i >= 0 {
@@ -113,7 +115,7 @@ func (inv *inventory) flawOf(b backup.Backup) string {
 		return "is damaged: only the copy of its manifest is left"
 	}
 	if b.HasBadPages {
-		return "contains pages with a wrong checksum"
+		return badPagesFlaw
 	}
 	return ""
 }

@@ -88,7 +88,7 @@ func TestVerdicts(t *testing.T) {
 				w.backUp(true)
 				w.backups[1].HasBadPages, w.backups[2].HasBadPages = true, true
 			},
-			usable: []string{"b1"}, defects: []defect{{damaged, false}, {damaged, false}},
+			usable: []string{"b1"}, defects: []defect{{backup.DefectBadPages, false}, {backup.DefectBadPages, false}},
 		},
 		"major upgrade": {
 			events: func(w *world, _ backup.Backup) { w.upgrade() },

@@ -888,8 +888,8 @@ var (
 	// Remedy: Run `REINDEX`, and then the printed `ALTER ... REFRESH`.
 	CollationStale = define("collation_version_stale", warning)
 
-	// `pg_stat_database` shows a checksum failure since the last `--deep`, or a base backup has logged one while this
-	// agent was running.
+	// `pg_stat_database` shows a checksum failure since the last `--deep`, a base backup has logged one while this
+	// agent was running, or the latest backup contains a damaged page.
 	// Remedy: Run `pgregent check --deep`.
 	ChecksumFailed = define("checksum_failed", warning)
 
