@@ -160,11 +160,7 @@ func (w *jobWatcher) await(command string) int {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), initrig.Timeout)
 	defer cancel()
-	// Frequent scans starve the jobs, which run at low priority. They are needed only for an expiry, which takes milliseconds.
-	interval := 100 * time.Millisecond
-	if command == "expire" {
-		interval = 5 * time.Millisecond
-	}
+	const interval = 100 * time.Millisecond // Frequent scans starve the jobs, which run at low priority.
 	for ; ctx.Err() == nil; rig.Sleep(ctx, interval) {
 		for _, p := range w.scan() {
 			if p.command == command {

@@ -268,7 +268,7 @@ func (f *faultBed) loseArchivedWAL() {
 	require.Empty(f.t, kept, "the failover has lost an archived commit")
 }
 
-// awaitExpiry shortens the retention so that a backup expires, and returns while that is in progress. If that would leave too
+// awaitExpiry shortens the retention so that a backup expires, and returns as soon as that has begun. If that would leave too
 // few backups from before the upgrade, it waits for a backup instead, and renames the fault.
 func (f *faultBed) awaitExpiry() {
 	f.t.Helper()
@@ -286,13 +286,19 @@ func (f *faultBed) awaitExpiry() {
 	// Of three backups before the horizon, at least one is neither the last of them nor its base. The expiry can be over before
 	// the command that has caused it returns.
 	retention := max(backups[len(backups)-1].StoppedAt.Sub(backups[2].StoppedAt), time.Second).Truncate(time.Second)
+	manifests, err := filepath.Glob(filepath.Join(f.repository, "backup/*/2*/backup.manifest"))
+	require.NoError(f.t, err)
 	leader, returned := f.leader, make(chan struct{})
 	go func() {
 		defer close(returned)
 		_, _ = leader.Command("backup", "set", "--force", "--retention", retention.String()) // The fault may interrupt it.
 	}()
 	f.t.Cleanup(func() { <-returned })
-	f.jobs.await("expire")
+	// An expiry removes a manifest before any data. Its processes run too briefly to be seen reliably.
+	isRemoved := func(path string) bool { _, err := os.Stat(path); return os.IsNotExist(err) }
+	for began := time.Now(); !slices.ContainsFunc(manifests, isRemoved); rig.Sleep(f.t.Context(), time.Millisecond) {
+		require.Less(f.t, time.Since(began), initrig.Timeout, "no backup has expired")
+	}
 }
 
 // upgrade runs a major upgrade. pg_upgrade does not keep commit timestamps, so the writer pauses, and they are read first.
