@@ -18,14 +18,14 @@ import (
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
 
-// awaitCommandOutput repeats a command until its output contains want, and returns that output.
+// awaitCommandOutput repeats a command until its output contains want, wherever the lines are wrapped, and returns that output.
 func awaitCommandOutput(t *testing.T, m *initrig.Member, want string, args ...string) (out string) {
 	t.Helper()
-	initrig.Await(func() bool {
+	found := initrig.Await(func() bool {
 		out, _ = m.Command(args...)
-		return strings.Contains(out, want)
+		return strings.Contains(strings.Join(strings.Fields(out), " "), want)
 	})
-	require.Contains(t, out, want)
+	require.True(t, found, "the output lacks %q:\n%s", want, out)
 	return out
 }
 
