@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -153,12 +154,16 @@ func TestPrivilegedFullRepository(t *testing.T) {
 	c.run("backup", "test")
 }
 
-// A standby that is promoted by hand archives the history file of its timeline before it is fenced.
+// A standby that is promoted by hand can archive the history file of its timeline before it is fenced.
 func TestRemedyOfStrayTimeline(t *testing.T) {
 	c := newClusterWithBackups(t, 3)
 	leader := c.AwaitHealthy()
 	standby := c.Members[(slices.Index(c.Members, leader)+1)%len(c.Members)]
-	_, _ = queryColumn[bool](t, standby, "SELECT pg_promote()") // The fence may end the session.
+	standby.Signal(syscall.SIGSTOP) // Its agent could otherwise fence it first.
+	_, err := queryColumn[bool](t, standby, "SELECT pg_promote()")
+	require.NoError(t, err)
+	standby.AwaitValue("SELECT count(*) FROM pg_stat_archiver WHERE archived_count > 0", "1")
+	standby.Signal(syscall.SIGCONT)
 	result := c.awaitFinding(problemcode.RepositoryDefect, health.SeverityWarning)
 	isDefect := func(f health.Finding) bool { return f.Code == problemcode.RepositoryDefect }
 	remedy := result.Findings[slices.IndexFunc(result.Findings, isDefect)].Remedy
