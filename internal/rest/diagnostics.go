@@ -83,17 +83,24 @@ type inspectionCache struct {
 	lastInspectedAt time.Time // when the last inspection finished
 	lastInspection  feature.Inspection
 	lastErr         error
+	// The result describes only this run of the server, in this role. A switchover can take less than inspectionCacheTTL.
+	serverStart time.Time
+	role        postgres.Role
 }
 
-func (i *inspectionCache) get(ctx context.Context, inspect func(context.Context) (feature.Inspection, error)) (feature.Inspection, error) {
+func (i *inspectionCache) get(ctx context.Context, server postgres.Status,
+	inspect func(context.Context) (feature.Inspection, error)) (feature.Inspection, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if time.Since(i.lastInspectedAt) >= inspectionCacheTTL {
+	isSameServer := server.PostmasterStart.Equal(i.serverStart) && server.Role == i.role
+	if !isSameServer || time.Since(i.lastInspectedAt) >= inspectionCacheTTL {
 		// Other requests share the result, so it must not depend on this client's connection.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
 		defer cancel()
 		i.lastInspection, i.lastErr = inspect(ctx)
 		i.lastInspectedAt = time.Now()
+		i.serverStart = server.PostmasterStart
+		i.role = server.Role
 	}
 	return i.lastInspection, i.lastErr
 }
@@ -107,7 +114,7 @@ func (a *API) getDiagnostics(x *exchange) *textResponse {
 		return x.writeJSON(d)
 	}
 	if a.services.Inspector != nil && x.report.Server.Responding {
-		if inspection, err := a.inspectionCache.get(x.req.Context(), a.services.Inspector.Inspect); err != nil {
+		if inspection, err := a.inspectionCache.get(x.req.Context(), x.report.Server, a.services.Inspector.Inspect); err != nil {
 			d.InspectionError = err.Error()
 		} else {
 			d.Inspection = &inspection

@@ -78,3 +78,18 @@ func TestInspectionsAreLimited(t *testing.T) {
 type inspectFunc func(context.Context) (feature.Inspection, error)
 
 func (f inspectFunc) Inspect(ctx context.Context) (feature.Inspection, error) { return f(ctx) }
+
+// An inspection that a planned shutdown has interrupted must not cause a warning about the restarted server.
+func TestInspectionIsRepeatedForAnotherServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cache inspectionCache
+		calls := 0
+		inspect := func(context.Context) (feature.Inspection, error) { calls++; return feature.Inspection{}, nil }
+		restarted := postgres.Status{Role: postgres.RoleReplica, PostmasterStart: time.Now()}
+		promoted := postgres.Status{Role: postgres.RolePrimary, PostmasterStart: time.Now()}
+		for _, server := range []postgres.Status{{Role: postgres.RoleReplica}, restarted, promoted, promoted} {
+			_, _ = cache.get(t.Context(), server, inspect)
+		}
+		require.Equal(t, 3, calls)
+	})
+}
