@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/ha/operation"
 	"github.com/pgregent/pgregent/internal/diagnose/incident"
 	"github.com/pgregent/pgregent/internal/diagnose/inspect"
 	"github.com/pgregent/pgregent/internal/diagnose/overview"
@@ -97,7 +98,14 @@ func (s *session) printExplanation(ctx context.Context, o overview.Overview, nam
 		a.printLabeledLine("Scheduled", o.Scheduled)
 	}
 	for _, m := range o.Members {
-		if how.verbose || len(names) > 0 || m.Task != "" {
+		if m.Name == o.Leader && s.status.RollingRestart.State == operation.StateRunning {
+			a.printLabeledLine("Last decision", m.Detail) // It says what the rolling restart is waiting for.
+		}
+	}
+	for _, m := range o.Members {
+		published, _ := s.status.Member(m.Name)
+		isBusy := m.Task != "" || published.Preparing != ""
+		if how.verbose || len(names) > 0 || isBusy {
 			a.printMember(m)
 		}
 	}

@@ -61,3 +61,11 @@ func TestExplainKeepsCaseOfMemberNames(t *testing.T) {
 	responses["pg2 /events"] = string(log)
 	require.Contains(t, program(t, responses)("explain"), "\n  pg2 could not reach the DCS")
 }
+
+func TestExplainSaysWhatRollingRestartWaitsFor(t *testing.T) {
+	responses := statuses()
+	responses["pg1 /patroni"] = strings.Replace(responses["pg1 /patroni"], `"epoch"`, `"detail":"pg2 is behind","epoch"`, 1)
+	require.NotContains(t, program(t, responses)("explain"), "pg2 is behind")
+	responses["rolling_restart"] = `{"format":1,"id":"1","kind":"rolling_restart","state":"running","members":["pg1","pg2"]}`
+	require.Contains(t, program(t, responses)("explain"), "pg2 is behind")
+}

@@ -33,7 +33,7 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 			`,"slots":` + cmp.Or(statuses["slots"], "{}") + `}`,
 		"lease": fmt.Sprintf(`{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
 			session.ID()), "status": cmp.Or(statuses["status"], "{}")}
-	for _, key := range []string{"dcs_voters", "seen_members"} {
+	for _, key := range []string{"dcs_voters", "seen_members", "rolling_restart"} {
 		if value := statuses[key]; value != "" {
 			keys[key] = value
 		}
