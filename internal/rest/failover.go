@@ -17,7 +17,7 @@ func (a *API) postFailover(x *exchange, kind ops.LeaderChangeKind) *textResponse
 	if rejection != nil {
 		return rejection
 	}
-	f, rejection := parseFailover(m, x.report, kind, x.now)
+	f, rejection := parseFailover(m, a.isPaused(x), kind, x.now)
 	if rejection != nil {
 		return rejection
 	}
@@ -43,6 +43,17 @@ func (a *API) postFailover(x *exchange, kind ops.LeaderChangeKind) *textResponse
 	return &textResponse{http.StatusOK, fmt.Sprintf("Successfully %s to %q", strings.ToLower(done), leader)}
 }
 
+// isPaused reports whether the cluster is paused. Like Patroni, it reads the DCS, because a script's request can follow its pause or
+// resume before the HA loop has noticed that. During a DCS outage, it returns the last known state.
+func (a *API) isPaused(x *exchange) bool {
+	if x.report.ClusterFresh {
+		if s, err := ops.Read(x.req.Context(), a.node); err == nil {
+			return s.Config.Pause
+		}
+	}
+	return x.report.Paused
+}
+
 func failoverAuditDetails(f cluster.Failover) map[string]string {
 	m := map[string]string{"leader": f.Leader, "candidate": f.Candidate, "site": f.Site}
 	if !f.ScheduledAt.IsZero() {
@@ -56,7 +67,7 @@ func failoverAuditDetails(f cluster.Failover) map[string]string {
 }
 
 // parseFailover parses the request and validates it in the same order as Patroni.
-func parseFailover(m map[string]any, r *Report, kind ops.LeaderChangeKind, now time.Time) (f cluster.Failover, rejection *textResponse) {
+func parseFailover(m map[string]any, paused bool, kind ops.LeaderChangeKind, now time.Time) (f cluster.Failover, rejection *textResponse) {
 	in := fieldReader{values: m}
 	f.Leader, f.Candidate = in.firstString("leader"), in.firstString("candidate", "member")
 	if f.Candidate == "" {
@@ -67,7 +78,7 @@ func parseFailover(m map[string]any, r *Report, kind ops.LeaderChangeKind, now t
 	if in.rejection != nil {
 		return f, in.rejection
 	}
-	if err := ops.ValidateRequiredFields(kind, f, at != "", r.Paused); err != nil {
+	if err := ops.ValidateRequiredFields(kind, f, at != "", paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
 	if at != "" {
@@ -75,7 +86,7 @@ func parseFailover(m map[string]any, r *Report, kind ops.LeaderChangeKind, now t
 			return f, rejection
 		}
 	}
-	if err := ops.ValidateCandidate(f, r.Paused); err != nil {
+	if err := ops.ValidateCandidate(f, paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
 	return f, rejectMisspelledField(m, fieldNames[switchoverBody]()...)

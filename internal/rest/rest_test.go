@@ -419,8 +419,11 @@ func TestSwitchover(t *testing.T) {
 				"c": {Status: Status{HasPosition: true, WatchdogFailed: true}}}
 		}, 412, "found (b: it is unreachable (no route); c: it reports itself as ineligible (its watchdog failed))", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
-			n.report.Paused = true
+			n.config = []byte(`{"pause":true}`)
 		}, 400, "only to a specific candidate in a paused state", 0},
+		{"/switchover", `{"leader":"a","scheduled_at":"` + later + `"}`, nil, func(n *fakeNode) {
+			n.report.Paused = true // The HA loop has not yet noticed that the cluster was resumed.
+		}, 202, "Switchover scheduled", 1},
 	} {
 		n := primaryNode()
 		n.then = c.then

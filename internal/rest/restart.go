@@ -21,7 +21,7 @@ func (a *API) postRestart(x *exchange) *textResponse {
 	if rejection != nil {
 		return rejection
 	}
-	if m["schedule"] != nil && x.report.Paused {
+	if m["schedule"] != nil && a.isPaused(x) {
 		return &textResponse{http.StatusInternalServerError, ops.ErrRestartScheduledInPause.Error()}
 	}
 	r, rejection := parseRestart(m, x.now)

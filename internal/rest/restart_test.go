@@ -12,7 +12,7 @@ import (
 )
 
 func TestRestart(t *testing.T) {
-	paused := func(n *fakeNode) { n.report.Paused = true }
+	paused := func(n *fakeNode) { n.config = []byte(`{"pause":true}`) }
 	refuse := func(r api.Refusal) func(*fakeNode) { return func(n *fakeNode) { n.failWith = &r } }
 	for _, c := range []struct {
 		body   string
