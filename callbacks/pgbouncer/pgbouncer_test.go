@@ -120,7 +120,7 @@ func TestLongTransaction(t *testing.T) {
 	began := time.Now()
 	require.ErrorContains(t, m.Pause(t.Context()), "did not finish within 200ms will be aborted: 1")
 	require.Less(t, time.Since(began), 2*time.Second)
-	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions", "Pause waits even if the pooler is already paused")
+	require.ErrorContains(t, m.Pause(t.Context()), "will be aborted: 1", "Pause waits even if the pooler is already paused")
 	asked := other.ask()
 	requireBlocked(t, asked)
 	require.Equal(t, []error{nil}, m.becomePrimary(0))
