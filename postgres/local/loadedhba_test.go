@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -89,4 +90,32 @@ func TestReadHBAAfterUnseenVersion(t *testing.T) {
 	loadRule()
 	link(".usual")
 	requireUnknownUntilReload("a symbolic link was redirected", func() {})
+}
+
+// TestReadHBAAfterChangeRightAfterReload changes the file within milliseconds after a reload, so that its time often precedes that of
+// the reload. The new text must not count as loaded before it is.
+func TestReadHBAAfterChangeRightAfterReload(t *testing.T) {
+	r := newRig(t, postgrestest.NewestVersion(), nil).primary()
+	hba := r.dir.Join("pg_hba.conf")
+	usual, err := os.ReadFile(hba)
+	r.must(err)
+	session := r.session("postgres", nil)
+	query := func(sql string) string {
+		text, err := pgsql.QueryText(t.Context(), session, sql)
+		r.must(err)
+		return text
+	}
+	for range 10 {
+		r.must(r.Reload(t.Context()))
+		r.eventually("the rules are known", func() bool { _, err := r.ReadHBA(t.Context()); return err == nil })
+		query("SELECT pg_sleep(0.05)") // The time of the file is later than that of the agent's reload.
+		r.must(os.WriteFile(hba, append([]byte("host replication all all reject\n"), usual...), 0o600))
+		query("SELECT pg_reload_conf(), pg_sleep(0.001)")
+		r.must(os.WriteFile(hba+".new", usual, 0o600))
+		r.must(os.Rename(hba+".new", hba))
+		_, rejection := r.Identify(t.Context(), r.source())
+		if _, err := r.ReadHBA(t.Context()); rejection != nil {
+			require.Error(t, err, "the server uses a version that the agent has not seen")
+		}
+	}
 }

@@ -63,7 +63,8 @@ type Manager struct {
 	mu          sync.Mutex
 	lastApplied *AppliedConfig // what the last Configure wrote
 	archive     ArchiveAccess
-	needsReload bool // the running server may not have loaded the current files
+	reloadedAt  time.Time // when the agent last signaled a reload
+	needsReload bool      // the running server may not have loaded the current files
 
 	// Validation state of the settings. Only the serialized methods use it.
 	history                *settingsHistory

@@ -23,12 +23,15 @@ const (
 	hbaRetention = 5 * time.Second
 	// hbaLoadTimeout bounds the query for an hbaLoad.
 	hbaLoadTimeout = time.Second
+	// fileTimeLag is by how much the time of a file can precede its change. Linux takes it from a clock that ticks every 1 to 10 ms.
+	fileTimeLag = 20 * time.Millisecond
 )
 
 // hbaLoadSQL returns an hbaLoad. A line that prevents loading has no type; the column error also holds mere warnings. PostgreSQL
 // does not load a file without rules either. It rejects postgresql.conf as a whole for a syntax error or an unknown parameter, and
 // then no setting is marked as applied. A file that has changed since the last load may have had such an error.
 const hbaLoadSQL = `SELECT json_build_object('Path', current_setting('hba_file'), 'At', pg_conf_load_time(),
+	'IsReload', pg_conf_load_time() > pg_postmaster_start_time(),
 	'IsValid', (SELECT coalesce(bool_and(type IS NOT NULL), false) FROM pg_hba_file_rules),
 	'MayBeLater', (SELECT NOT coalesce(bool_or(applied), false) OR max((pg_stat_file(sourcefile, true)).change) > pg_conf_load_time()
 		FROM pg_file_settings))`
@@ -45,9 +48,10 @@ type hbaFile struct {
 
 // hbaLoad is what the server reports about pg_hba.conf.
 type hbaLoad struct {
-	Path    string
-	At      time.Time // when the postmaster last tried to load the file
-	IsValid bool      // whether the present file can be loaded
+	Path     string
+	At       time.Time // when the postmaster last tried to load the file
+	IsReload bool      // whether that was after its start
+	IsValid  bool      // whether the present file can be loaded
 	// MayBeLater reports that postgresql.conf may have been rejected since At. Such a reload loads pg_hba.conf without advancing At.
 	MayBeLater bool
 }
@@ -117,7 +121,8 @@ func (h *hbaVersions) inEffect() ([]string, error) {
 	return slices.Sorted(maps.Keys(h.versions)), nil
 }
 
-// ReadHBA implements feature.AccessChecker. It queries the server only until that has provably loaded the present file.
+// ReadHBA implements feature.AccessChecker. It queries the server only until that has provably loaded the present file. It repeats
+// a reload that was too close to a change of the file to tell which came first.
 func (m *Manager) ReadHBA(ctx context.Context) ([]string, error) {
 	m.readingHBA.Lock()
 	defer m.readingHBA.Unlock()
@@ -204,8 +209,21 @@ func (m *Manager) checkHBALoad(ctx context.Context) error {
 	}
 	isUnchanged := m.hba.file.text == before.text && m.hba.file.changedAt.Equal(before.changedAt)
 	// A later time may be that of the backend's own reload, which follows the postmaster's.
-	if isUnchanged && load.At.Before(before.readAt) {
-		m.hba.recordLoad(load)
+	if !isUnchanged || !load.At.Before(before.readAt) {
+		return nil
 	}
+	if m.mayPrecedeChange(load, before.changedAt) {
+		m.hba.isComplete = false
+		return m.signalReload() // The next call then knows the rules.
+	}
+	m.hba.recordLoad(load)
 	return nil
+}
+
+// mayPrecedeChange reports whether another program's reload, although later than the time of the file, may have come before its change.
+func (m *Manager) mayPrecedeChange(load hbaLoad, changedAt time.Time) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	isForeign := load.IsReload && m.reloadedAt.Before(changedAt)
+	return isForeign && load.At.After(changedAt) && load.At.Sub(changedAt) < fileTimeLag
 }

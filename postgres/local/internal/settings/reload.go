@@ -105,15 +105,27 @@ func (m *Manager) Reload(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	pid, err := m.dir.PostmasterPID()
-	if err != nil {
+	if err := m.signalReload(); err != nil {
 		return err
-	}
-	if err := osproc.Kill(pid, syscall.SIGHUP); err != nil {
-		return fmt.Errorf("signal process %d: %w", pid, err)
 	}
 	m.mu.Lock()
 	m.needsReload = false
 	m.mu.Unlock()
+	return nil
+}
+
+// signalReload does only what an operator's pg_reload_conf does. Unlike Reload, it may run concurrently with Configure, because it
+// does not count as the reload that Configure owes for its files.
+func (m *Manager) signalReload() error {
+	pid, err := m.dir.PostmasterPID()
+	if err != nil {
+		return err
+	}
+	m.mu.Lock()
+	m.reloadedAt = time.Now()
+	m.mu.Unlock()
+	if err := osproc.Kill(pid, syscall.SIGHUP); err != nil {
+		return fmt.Errorf("signal process %d: %w", pid, err)
+	}
 	return nil
 }
