@@ -104,12 +104,12 @@ func newFaultBed(t *testing.T) *faultBed {
 	f.installBackRest(installed)
 	t.Setenv("PATH", c.RootDir+":"+os.Getenv("PATH"))
 	// A failover that loses WAL loses at least a segment.
-	c.Init("pg1", "--set", "postgresql.parameters.track_commit_timestamp=on",
-		"--set", "maximum_lag_on_failover=1073741824").Run("backup", "enable", f.repository, "--force")
+	first := c.Init("pg1", "--set", "postgresql.parameters.track_commit_timestamp=on", "--set", "maximum_lag_on_failover=1073741824")
+	c.Exec("CREATE TABLE commits (id bigint PRIMARY KEY)") // It must exist at every restorable time.
+	first.Run("backup", "enable", f.repository, "--force")
 	c.Join("pg2")
 	c.Join("pg3")
 	f.leader = c.AwaitHealthy()
-	c.Exec("CREATE TABLE commits (id bigint PRIMARY KEY)")
 	f.setPolicy("--interval", "3s", "--full-interval", "15s", "--test-interval", "15s")
 	f.writer = startCommitWriter(t, c)
 	f.jobs = startJobWatcher(t, c.RootDir)
