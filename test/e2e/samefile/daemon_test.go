@@ -134,7 +134,8 @@ func TestDaemonInterface(t *testing.T) {
 	t.Run("sample", func(t *testing.T) {
 		environ := []string{"PATRONI_POSTGRESQL_BIN_DIR=" + c.PGBinDir, "PATRONI_SCOPE=sample", "PATRONI_REPLICATION_USERNAME=copier"}
 		patroni, pgregent := both(t, 0, environ, "--generate-sample-config")
-		require.ElementsMatch(t, defaults, differingSettings(t, patroni.stdout, pgregent.stdout))
+		omitted := []string{"bootstrap.dcs.postgresql.parameters.max_locks_per_transaction"}
+		require.ElementsMatch(t, slices.Concat(defaults, omitted), differingSettings(t, patroni.stdout, pgregent.stdout))
 	})
 
 	t.Run("generate", func(t *testing.T) {
