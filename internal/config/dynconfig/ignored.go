@@ -16,7 +16,7 @@ func (p *dynamicParser) warnIneffectiveSettings(d Dynamic) {
 	p.warnUnimplemented(d)
 	p.warnConflictingAliases("", p.raw, "primary_start_timeout", "master_start_timeout")
 	p.warnConflictingAliases("", p.raw, "primary_stop_timeout", "master_stop_timeout")
-	p.warnConflictingAliases("", p.raw, "permanent_replication_slots", "permanent_slots", "slots")
+	p.warnConflictingAliases("", p.raw, slotsKeys...)
 	p.warnConflictingAliases("postgresql.", d.PostgreSQL, "create_replica_methods", "create_replica_method")
 	p.warnOverridden(d)
 	p.warnSlotOptions()
@@ -105,7 +105,7 @@ func (p *dynamicParser) warnSlotOptions() {
 			}
 		}
 	}
-	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
+	for _, key := range slotsKeys {
 		slots, _ := p.raw[key].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(slots)) {
 			options, _ := slots[name].(map[string]any)

@@ -37,11 +37,31 @@ func (s PermanentSlot) EditConfigCommandLine(name string) string {
 	return fmt.Sprintf("pgregent edit-config --force -s 'slots.%s=%s'", name, strings.ReplaceAll(string(value), "'", `'\''`))
 }
 
+// slotsKeys holds `slots` and its aliases, in the order of their precedence.
+var slotsKeys = []string{"permanent_replication_slots", "permanent_slots", "slots"}
+
+// invalidSlotNames returns the permanent slots in raw whose names PostgreSQL rejects.
+func invalidSlotNames(raw map[string]any) (faults []InvalidValue) {
+	for _, key := range slotsKeys {
+		all, _ := raw[key].(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			if !slotname.Valid(name) {
+				faults = append(faults, InvalidValue{[]string{key, name}, describeInvalidSlotName(key, name)})
+			}
+		}
+	}
+	return faults
+}
+
+func describeInvalidSlotName(key, name string) string {
+	return fmt.Sprintf("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, redact.Printable(name))
+}
+
 // permanentSlots parses `slots`, using the first of its aliases that is not empty. It skips invalid entries with a
 // warning. A slot with an invalid definition is returned as one to ignore, because it may predate the mistake and have
 // a consumer.
 func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignored []IgnoredSlotPattern) {
-	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
+	for _, key := range slotsKeys {
 		all, _ := p.raw[key].(map[string]any)
 		if len(all) == 0 {
 			continue
@@ -51,7 +71,7 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignore
 			slot, ok := parsePermanentSlot(all[name])
 			switch {
 			case !slotname.Valid(name):
-				p.warn("%s: %s is not a valid slot name; use 1 to 63 characters from a-z, 0-9 and _", key, redact.Printable(name))
+				p.warn("%s", describeInvalidSlotName(key, name))
 			case !ok:
 				ignored = append(ignored, IgnoredSlotPattern{Name: name})
 				p.warn("%s.%s is ignored: expected {type: physical} or {type: logical, database: ..., plugin: ...}", key, name)

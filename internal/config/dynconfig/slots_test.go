@@ -34,3 +34,14 @@ func TestPermanentSlots(t *testing.T) {
 	require.Equal(t, []IgnoredSlotPattern{{Name: "a"}, {Name: "x", Type: "logical"}, {Plugin: "p"}}, d.IgnoreSlots,
 		"an invalid definition must not drop the slot")
 }
+
+// A change cannot add a slot that PostgreSQL would not create. One that Patroni has stored does not block other changes.
+func TestValidateChangeRefusesInvalidSlotName(t *testing.T) {
+	for _, key := range slotsKeys {
+		config := map[string]any{key: map[string]any{"orders": nil, "orders-cdc": map[string]any{"type": "physical"}}}
+		faults := ValidateChange(nil, config)
+		require.Len(t, faults, 1, key)
+		require.Equal(t, []string{key, "orders-cdc"}, faults[0].Path)
+		require.Empty(t, ValidateChange(config, config), key)
+	}
+}

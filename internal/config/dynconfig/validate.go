@@ -40,6 +40,7 @@ func ReplaceInvalidValues(raw, last map[string]any) map[string]any {
 // unchanged are not reported, so that an operator can still pause the cluster or fix settings one at a time.
 func ValidateChange(before, after map[string]any) []InvalidValue {
 	faults, _ := validateConfig(after)
+	faults = append(faults, invalidSlotNames(after)...) // In a stored configuration, they are skipped with a warning, as in Patroni.
 	return slices.DeleteFunc(faults, func(f InvalidValue) bool {
 		is, _ := ValueAt(after, f.Path)
 		was, ok := ValueAt(before, f.Path)
