@@ -78,6 +78,7 @@ type requestFilter struct {
 
 	state      atomic.Pointer[filterState]
 	saving     atomic.Bool
+	saveFailed atomic.Bool
 	savedPeers knownPeers // owned by the HA loop
 
 	mu               sync.Mutex
@@ -103,10 +104,13 @@ func openRequestFilter(disk component.Disk, host sched.Host, log *slog.Logger, t
 	return f
 }
 
-// update publishes a new state and saves its peers in the background if they have changed. Only the HA loop calls it.
+// update publishes a new state and saves its peers in the background if they have changed. After an error, the next call tries
+// again, because an agent that restarts with outdated peers during a DCS outage would refuse a new leader's requests. Only the HA
+// loop calls it.
 func (f *requestFilter) update(state *filterState) {
 	f.state.Store(state)
-	if reflect.DeepEqual(state.knownPeers, f.savedPeers) || !f.saving.CompareAndSwap(false, true) {
+	isSaved := reflect.DeepEqual(state.knownPeers, f.savedPeers) && !f.saveFailed.Load()
+	if isSaved || !f.saving.CompareAndSwap(false, true) {
 		return
 	}
 	f.savedPeers = state.knownPeers
@@ -116,7 +120,7 @@ func (f *requestFilter) update(state *filterState) {
 		if err == nil {
 			err = f.disk.Save(context.Background(), peersFileName, data)
 		}
-		if err != nil {
+		if failedBefore := f.saveFailed.Swap(err != nil); err != nil && !failedBefore {
 			f.log.Warn("failed to save known failsafe peers", "file", peersFileName, "error", err)
 		}
 	})
