@@ -49,6 +49,10 @@ type kubeconfig struct {
 func loadKubeconfig(k *kubernetes.Config, context string) error {
 	home, _ := os.UserHomeDir() // without a home directory, reading the file fails below
 	file := cmp.Or(os.Getenv("KUBECONFIG"), filepath.Join(home, ".kube", "config"))
+	if len(filepath.SplitList(file)) > 1 {
+		return fmt.Errorf("%w: KUBECONFIG names several files; set it to one, such as the output of kubectl config view --flatten",
+			errKubeconfig)
+	}
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errKubeconfig, err)

@@ -104,6 +104,8 @@ users:
 	require.Len(t, k.TLS.Certificates, 1)
 	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "three"), `cluster "none" is not defined`)
 	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "four"), `no context "four"`)
+	t.Setenv("KUBECONFIG", file+string(filepath.ListSeparator)+file)
+	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), ""), "KUBECONFIG names several files")
 }
 
 func TestExecCredentials(t *testing.T) {
