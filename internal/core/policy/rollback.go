@@ -82,14 +82,15 @@ func IsRolledBack(v View) bool { return whyRolledBack(v).Applies() }
 // whyRolledBack returns the evidence that this node may lack commits that it once had.
 func whyRolledBack(v View) Cause {
 	end, promotion := v.Server.Branch.End, v.Lease.Metadata.Promotion
+	timeline := cmp.Or(end.Timeline, v.Server.Branch.History.Tip) // The end of a stopped server's WAL may be unknown.
 	// A node that is about to be promoted on such data got the lease by a forced failover, and must not give it up again.
-	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
+	forced := v.Lease.Open && promotion.Timeline > timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	// A Patroni member can use a timeline ID again. A clone of it does lack WAL that it had flushed, but not because of its disk.
 	isOnSameID := end.Timeline == promotion.Timeline && v.Server.Branch.History.Tip == promotion.Timeline
 	switch {
 	case (v.Server.Rollback.Overwrote || endsInOverwrittenWAL(v) || StandbyAheadOfLeader(v) != "") && !forced:
 		return causef("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
-			"and this member may lack acknowledged commits", cmp.Or(end.Timeline, v.Server.Branch.History.Tip))
+			"and this member may lack acknowledged commits", timeline)
 	case lostWALBytes(v) > 0 && isOnSameID && !ancestry.HasPromotion(v.Server.Branch.Promotions, promotion.ID):
 		return causef("the data now comes from another promotion to timeline %d, and lacks WAL that this member had flushed", end.Timeline)
 	case lostWALBytes(v) > 0 && v.Server.ReplayingLocalWAL: // Every standby starts at its last restartpoint.
