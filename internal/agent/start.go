@@ -35,6 +35,10 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, timeout time.Dura
 			return err
 		}
 	}
+	// The launch waits for the state directory. If that wait came after the check of the WAL, a rollback in it would go unnoticed.
+	if err := n.stateDir.Flush(ctx); err != nil {
+		return err
+	}
 	if n.bootstrap.Epoch != epoch || !n.lineage.BootstrapIncomplete { // A cluster that was just created has no WAL to lose.
 		if err := n.rollback.VerifyNoWALLost(ctx, crashedInOutage && n.config.FailsafeMode); err != nil {
 			return err
@@ -272,6 +276,9 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 		return err
 	}
 	if r.role == postgres.RolePrimary {
+		if err := n.stateDir.Flush(ctx); err != nil { // As in startPrimary, this wait must precede the check.
+			return err
+		}
 		if err := n.rollback.VerifyCleanShutdown(ctx); err != nil {
 			return err
 		}
