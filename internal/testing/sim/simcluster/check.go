@@ -51,6 +51,7 @@ type oracle struct {
 	isRecordByOperator  bool          // no member has written the record since
 	leaderKeyRemovedAt  time.Duration // when the leader key was last removed before its session was due to expire
 	forcedCandidate     *Node         // the member that acquired the leader key last, if a failover request named it
+	lastForced          acquisition   // the latest acquisition by such a request whose server has accepted writes
 
 	// announcements holds the promotions that the lease record has announced since it was last lost or reset, oldest first.
 	announcements []cluster.Promotion
@@ -537,7 +538,7 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
 	serverHangs := last.pg.state != pgStopped && last.pg.postmaster.isFrozen()
 	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || slices.Contains(s.noFailover, last.name) ||
-		overdue && (cannotAct || serverHangs)
+		overdue && (cannotAct || serverHangs || last.agent.hasFailedDisk())
 
 	switch {
 	case w.recordExemptionIf(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):

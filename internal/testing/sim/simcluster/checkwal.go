@@ -40,6 +40,9 @@ func (w *World) onPrimaryWritable(n *Node) {
 		if t.wasAcquiredBefore(t.lastWritable, this) {
 			t.lastWritable = this
 		}
+		if t.forcedCandidate == n {
+			t.lastForced = this
+		}
 		t.lineageTip, t.lineageTipAtOpen, t.lineageNode = n.disk.walTip, n.disk.walTip, n
 		t.lineageTipBeforeRollback, t.forcedCandidate, t.unfinishedPromotions = nil, nil, nil
 		t.isLineageRecordLost = t.isRecordByOperator && !n.isPatroni
@@ -223,20 +226,24 @@ func (w *World) checkNoSpuriousFence(a *agent, task policy.Task, why string) {
 	}
 	guardWasFrozen := g.frozenUntil > 0 && w.now-g.frozenUntil < 10*time.Second
 	diskIsFull := n.postgresFault == faultDiskFull && !n.acceptsConnections()
-	diskHasFailed := len(a.stateWriteStarts) > 0 && n.clock()-a.stateWriteStarts[0] >= diskwait.Timeout
 	shutdownIsOverdue := task.Kind == policy.TaskDemote && task.For > 10*time.Second
 	// The agent's last observation and the decision cannot happen at the same moment.
 	thawedAt := max(n.pg.frozenUntil, n.pg.postmaster.frozenUntil)
 	isUnresponsive := !n.acceptsConnections() || thawedAt > 0 && w.now-thawedAt < 250*time.Millisecond
 	switch {
 	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.stopRequested || guardWasFrozen || diskIsFull):
-	case w.recordExemptionIf(exemptPrimaryNotHealthy, diskHasFailed && (shutdownIsOverdue || isUnresponsive)):
+	case w.recordExemptionIf(exemptPrimaryNotHealthy, a.hasFailedDisk() && (shutdownIsOverdue || isUnresponsive)):
 	case w.recordExemptionIf(exemptRolledBack, n.rolledBackGeneration == n.pg.generation):
 	case w.recordExemptionIf(exemptRecordOverwritten, n.hasNotRenewedSince(w.oracle.recordOverwrittenAt)):
 	case w.recordExemptionIf(exemptLeaderKeyRemoved, n.hasNotRenewedSince(w.oracle.leaderKeyRemovedAt)):
 	default:
 		w.reportViolation("L4", "%s fences a healthy primary whose lease is valid for another %v (%s)", n.host, left, why)
 	}
+}
+
+// hasFailedDisk reports whether a write to the state directory has hung for so long that the disk counts as failed.
+func (a *agent) hasFailedDisk() bool {
+	return len(a.stateWriteStarts) > 0 && a.n.clock()-a.stateWriteStarts[0] >= diskwait.Timeout
 }
 
 // busyLoopCycles is the number of HA cycles per simulated second that counts as a busy loop.

@@ -229,6 +229,11 @@ func (w *World) recordMustSurviveFailover(n *Node, r *walRecord) {
 		return
 	}
 	isLost := t.lineageNode != n && !t.lineageTip.contains(r)
+	// A forced failover does not wait until the old primary is unable to commit. If nothing can stop that, its later commits are lost too.
+	wasReplacedByForce := t.wasAcquiredBefore(acquisition{n, n.pg.epoch}, t.lastForced)
+	if isLost && wasReplacedByForce && n.isExemptFromFencing() {
+		return
+	}
 	if w.opt.Unfenced && isLost { // Otherwise this is a violation of I1.
 		w.reportViolation("I5", "%s acknowledges the commit at %s, which its successor lacks", n.host, formatPosition(r))
 	}
