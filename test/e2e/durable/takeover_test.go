@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
@@ -80,6 +81,13 @@ func (f *testbed) swap(n *rig.Node, patroni bool) {
 	f.load.longestOutage()
 	began := time.Now()
 	f.swapped = n.SwitchDaemon(program)
+	// Patroni updates its key an HA cycle after its server streams. Until then, this member cannot replace the synchronous standby,
+	// so stopping that one next would block commits in strict mode.
+	rig.Eventually(f.t, time.Minute, "the key of "+n.Name+" shows a running server", func() bool {
+		var member struct{ State string }
+		key, err := f.c.Store.Get("members/" + n.Name)
+		return err == nil && json.Unmarshal([]byte(key.Value), &member) == nil && member.State == "running"
+	})
 	outage := f.load.longestOutage()
 	f.t.Logf("%s runs under %s after %v, longest write outage %v", n.Name, runs(n),
 		time.Since(began).Round(time.Millisecond), outage.Round(time.Millisecond))
