@@ -83,7 +83,7 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, local []cluster.
 func noMemberMatchesLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		isOnLineage := !peerHasNoData(v, p) && !whyContradictsLineage(v, meta, p.History, p.End, p.Promotions).Applies()
+		isOnLineage := !peerReportsNoData(v, p) && !whyContradictsLineage(v, meta, p.History, p.End, p.Promotions).Applies()
 		if !p.Reachable || isOnLineage {
 			return false
 		}
@@ -122,7 +122,7 @@ func acceptsDivergedData(v View) bool {
 func noMemberMatchesHistoryKey(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
 	mayBeOnHistory := func(p Peer) bool {
-		isOnHistory := !peerHasNoData(v, p) && !whyContradictsHistoryKey(lines, p.History, p.End).Applies()
+		isOnHistory := !peerReportsNoData(v, p) && !whyContradictsHistoryKey(lines, p.History, p.End).Applies()
 		return !p.Reachable || isOnHistory
 	}
 	return whyContradictsHistoryKey(lines, b.History, b.End).Applies() && !slices.ContainsFunc(v.Peers, mayBeOnHistory)
@@ -201,13 +201,19 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 	return hasNoData || hasOtherWAL
 }
 
-// peerHasNoData reports whether a reachable member has no data. Its member key must agree, because an agent that has
-// just started has not inspected its data directory yet.
-func peerHasNoData(v View, p Peer) bool {
+// peerReportsNoData reports whether a reachable member says that it has no data. Its member key must agree, because an agent that
+// has just started has not inspected its data directory yet.
+//
+// Safety: Patroni also says so between the end of a clone and the first start. Such a copy has acknowledged no commit, so it may be
+// ignored when looking for a member that can continue the lineage.
+func peerReportsNoData(v View, p Peer) bool {
 	m, _ := v.Cluster.Member(p.Name)
 	reportsNoWAL := !p.showsEvidenceOfData() && p.End.Timeline == 0
-	return !p.Patroni && reportsNoWAL && m.Role == cluster.RoleUninitialized
+	return reportsNoWAL && m.Role == cluster.RoleUninitialized
 }
+
+// peerHasNoData reports whether a reachable member certainly has no data.
+func peerHasNoData(v View, p Peer) bool { return !p.Patroni && peerReportsNoData(v, p) }
 
 // otherMemberHasPromotion reports whether a member other than the announcing one has the promotion in its history. The
 // announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine

@@ -122,6 +122,12 @@ func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
 	require.Empty(t, whyDiverged(v))
 	v.Peers[1].Reachable = false
 	require.NotEmpty(t, whyDiverged(v), "an unreachable member may have the recorded WAL")
+
+	v.Peers[1] = Peer{Name: "c", Reachable: true, Patroni: true}
+	v.Cluster.Members = []cluster.Member{{Name: "c", Role: cluster.RoleReplica}}
+	require.NotEmpty(t, whyDiverged(v), "a stopped Patroni member may have the recorded WAL")
+	v.Cluster.Members[0].Role = cluster.RoleUninitialized
+	require.Empty(t, whyDiverged(v), "a Patroni member without data does not")
 }
 
 // A standby that crashed soon after a timeline switch appears to contradict the history key until it runs again.
