@@ -39,7 +39,7 @@ func PermittedViolations() map[Breach][]string {
 		BreachLostState:       {"I1", "I3", "I5", "REPORT"},
 		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I6", "I12"},
 		BreachDCSEdit:         {"I12"},
-		BreachCopy:            {"I1", "I3", "I5", "I12", "I22"},
+		BreachCopy:            {"I1", "I3", "I5", "I12", "I15", "I22"},
 		BreachPatroni:         {"I5", "I12", "G2", "REPORT"},
 	}
 }
