@@ -26,7 +26,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/admin"
-	"github.com/pgregent/pgregent/internal/format/yaml11"
+	"github.com/pgregent/pgregent/internal/testing/ctlcompare"
 )
 
 // recorded is an invocation of the real patronictl on the keys in testdata/clusters.yml, with its result.
@@ -71,36 +71,13 @@ func TestPatronictl(t *testing.T) {
 				require.Equal(t, c.Want.Code, got.Code, "patronictl %q", c.Args)
 				return
 			}
-			if slices.Contains(foldedByPython, c.Scope+": "+strings.Join(c.Args, " ")) {
-				require.Equal(t, yamlContent(t, c.Want.Stdout), yamlContent(t, got.Stdout), "patronictl %q", c.Args)
-				got.Stdout = c.Want.Stdout
-			}
+			ctlcompare.RequireSameOutput(t, c.Scope, c.Args, c.Want.Stdout, got.Stdout)
+			got.Stdout = c.Want.Stdout
 			require.Equal(t, c.Want, got, "patronictl %q", c.Args)
 		})
 		n++
 	}
 	require.Greater(t, n, 250)
-}
-
-// foldedByPython lists the invocations that print YAML with a long or multi-line string, which pgregent keeps on one line.
-var foldedByPython = []string{
-	"waiting: list -f yaml",
-	"waiting: list -e --format yaml waiting",
-	"words: show-config",
-	"words: edit-config -s ttl=31 --force",
-	"words: edit-config -s long=null -p lines=x --force",
-}
-
-// yamlContent returns what does not depend on line folding: the value of a YAML document, or the changed keys of a diff.
-func yamlContent(t *testing.T, output string) any {
-	t.Helper()
-	if strings.HasPrefix(output, "--- \n") {
-		return regexp.MustCompile(`(?m)^[-+] *\w+:`).FindAllString(output, -1)
-	}
-	// Python writes U+0085 as a line break, which reads back as a space. pgregent escapes it, and so keeps the value.
-	value, _, err := yaml11.Read([]byte(strings.ReplaceAll(output, `\N`, " ")), true)
-	require.NoError(t, err)
-	return value
 }
 
 // play replays an invocation against an in-memory DCS.

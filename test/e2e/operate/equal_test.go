@@ -24,6 +24,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testing/ctlcompare"
 	"github.com/pgregent/pgregent/internal/testing/testserver/etcdserver"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -76,6 +77,8 @@ func TestSameAsPatronictl(t *testing.T) {
 				require.Equal(t, fromPatroni.Code, fromPgregent.Code, "%q: %s%s", c.Args, fromPgregent.Stdout, fromPgregent.Stderr)
 				return
 			}
+			ctlcompare.RequireSameOutput(t, c.Scope, c.Args, fromPatroni.Stdout, fromPgregent.Stdout)
+			fromPgregent.Stdout = fromPatroni.Stdout
 			require.Equal(t, fromPatroni, fromPgregent, "patronictl %q", c.Args)
 		})
 	}
