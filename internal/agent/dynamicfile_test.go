@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,7 @@ type slowDisk struct {
 	mu      sync.Mutex
 	writing int
 	most    int
+	full    bool     // writes fail
 	begun   []string // marks of the started writes, in order
 	last    string   // mark of the last completed write
 }
@@ -50,7 +52,12 @@ func (d *slowDisk) write(_ context.Context, _ string, b []byte) error {
 	_ = json.Unmarshal(b, &m)
 	d.set(func() { d.begun, d.writing = append(d.begun, m.Mark), d.writing+1; d.most = max(d.most, d.writing) })
 	<-d.word
-	d.set(func() { d.writing--; d.last = m.Mark })
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.writing--; d.full {
+		return syscall.ENOSPC
+	}
+	d.last = m.Mark
 	return nil
 }
 
@@ -98,6 +105,21 @@ func TestOneCopyAtATime(t *testing.T) {
 		begun, _, most := disk.state()
 		require.Equal(t, []string{"0", "3"}, begun)
 		require.Equal(t, 1, most)
+	})
+}
+
+// A failed write is repeated although the configuration has not changed, but not in every cycle.
+func TestFailedCopyIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, disk := slowCopy(t)
+		defer b.stop()
+		disk.set(func() { disk.full = true })
+		close(disk.word)
+		time.Sleep(30 * time.Second)
+		disk.set(func() { disk.full = false })
+		b.until("the copy is saved", time.Minute, func() bool { _, last, _ := disk.state(); return last == "0" })
+		begun, _, _ := disk.state()
+		require.Len(t, begun, 2)
 	})
 }
 

@@ -68,8 +68,9 @@ type Config struct {
 	formerRemoteHost   string // see SetFormerRemote
 	formerRemotePort   int
 
-	dynamicFileContent []byte // content of patroni.dynamic.json as last written
-	savingDynamicFile  bool   // patroni.dynamic.json is being written
+	dynamicFileContent []byte        // content of patroni.dynamic.json as last written
+	savingDynamicFile  bool          // patroni.dynamic.json is being written
+	dynamicFileRetryAt time.Duration // when to repeat the last write; 0 if it has not failed
 
 	audit configAudit
 
@@ -304,7 +305,7 @@ const DynamicConfigFileName = "patroni.dynamic.json"
 
 // SaveDynamicFile keeps DynamicConfigFileName equal to the config key. It leaves out invalid values, so that the last
 // valid ones survive a restart. Writes run in the background, because a stalled disk must not block the loop, and one
-// at a time, so that an older copy never replaces a newer one.
+// at a time, so that an older copy never replaces a newer one. A failed write is repeated after a minute.
 func (c *Config) SaveDynamicFile(ctx context.Context) {
 	stored := c.store.Config
 	it, ok := c.store.Snapshot.Item(cluster.KeyConfig)
@@ -315,16 +316,18 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 	if len(stored.Dynamic.Unusable) > 0 {
 		value = cluster.EncodeConfig(c.rawDynamic)
 	}
-	if bytes.Equal(value, c.dynamicFileContent) {
+	isRetryDue := c.dynamicFileRetryAt != 0 && c.Host.Now() >= c.dynamicFileRetryAt
+	if bytes.Equal(value, c.dynamicFileContent) && !isRetryDue {
 		return
 	}
 	value = bytes.Clone(value)
-	c.dynamicFileContent, c.savingDynamicFile = value, true // A failed write is retried at the next change.
+	c.dynamicFileContent, c.savingDynamicFile, c.dynamicFileRetryAt = value, true, 0
 	c.Host.Go(func() {
 		err := c.DataDisk.Save(ctx, DynamicConfigFileName, value)
 		c.savingDynamicFile = false
 		c.Inbox.Post(func() {
 			if err != nil {
+				c.dynamicFileRetryAt = c.Host.Now() + time.Minute
 				c.Log.Warn("failed to save copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 			}
 		})
