@@ -53,9 +53,10 @@ type Controller interface {
 	// recovers as configured and pauses at its target until Promote ends the recovery there.
 	Command(ctx context.Context, role Role) (Command, error)
 
-	// WaitAccepting waits until the server accepts SQL connections or ctx ends, polling at least every 50 ms. If the
-	// server exits, it returns ErrNotRunning, or a StartError if the server logged a reason.
-	WaitAccepting(ctx context.Context) error
+	// WaitAccepting waits until the server accepts SQL connections or ctx ends, polling at least every 50 ms. pid is the
+	// process that was started from Command. If it exits, or has already exited, WaitAccepting returns ErrNotRunning, or a
+	// StartError if the server logged a reason.
+	WaitAccepting(ctx context.Context, pid int) error
 
 	// Reload makes a running server reload its configuration.
 	Reload(ctx context.Context) error

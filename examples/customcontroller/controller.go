@@ -89,14 +89,11 @@ func (c *Controller) Command(ctx context.Context, role postgres.Role) (postgres.
 	return postgres.Command{Path: filepath.Join(c.BinDir, "postgres"), Args: args, Env: env, Dir: c.DataDir}, err
 }
 
-// lockFileGrace is how long a new postmaster may take to create postmaster.pid.
-const lockFileGrace = 5 * time.Second
-
 // WaitAccepting implements postgres.Controller.
-func (c *Controller) WaitAccepting(ctx context.Context) error {
-	for began := time.Now(); ; {
+func (c *Controller) WaitAccepting(ctx context.Context, pid int) error {
+	for {
 		err := c.exec(ctx, "SELECT")
-		mayStart := errors.Is(err, postgres.ErrNotRunning) && time.Since(began) < lockFileGrace
+		mayStart := errors.Is(err, postgres.ErrNotRunning) && signalProcess(pid, 0) == nil
 		if !mayStart && !errors.Is(err, postgres.ErrStarting) {
 			return err
 		}
@@ -150,12 +147,17 @@ func (c *Controller) Reload(context.Context) error {
 	if !ok {
 		return postgres.ErrNotRunning
 	}
-	postmaster, err := os.FindProcess(pid)
+	return signalProcess(pid, syscall.SIGHUP)
+}
+
+// signalProcess sends a signal to a process. Signal 0 only tests whether the process exists.
+func signalProcess(pid int, sig syscall.Signal) error {
+	p, err := os.FindProcess(pid)
 	if err != nil {
 		return err
 	}
-	defer postmaster.Release()
-	return postmaster.Signal(syscall.SIGHUP)
+	defer p.Release()
+	return p.Signal(sig)
 }
 
 func (c *Controller) isRunning() bool {

@@ -146,7 +146,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	}
 	n.tracer.StartPhase(api.StepStart)
 	begun := n.host.Now()
-	_, err = n.guard.Start(ctx, guardapi.StartRequest{
+	pid, err := n.guard.Start(ctx, guardapi.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
 	})
@@ -155,7 +155,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	}
 	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestObservation() })
 	n.tracer.StartPhase(api.StepAwaitConnections)
-	err = n.postgres.WaitAccepting(ctx)
+	err = n.postgres.WaitAccepting(ctx, pid)
 	if err == nil && role == postgres.RolePrimary {
 		n.writeTracker.RecordPrimaryStarted(begun, n.host.Now())
 	}

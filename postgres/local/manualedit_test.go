@@ -60,7 +60,7 @@ func TestEnvironmentalStartFailure(t *testing.T) {
 	command, err := r.Command(t.Context(), postgres.RolePrimary)
 	r.must(err)
 	r.proc = pgtest.Start(t, command)
-	if err := r.WaitAccepting(t.Context()); err == nil {
+	if err := r.WaitAccepting(t.Context(), r.proc.PID()); err == nil {
 		t.Fatal("the server started on an address that is in use")
 	}
 	r.must(other.Close())
@@ -88,7 +88,7 @@ func TestStartFailureWithUnknownCause(t *testing.T) {
 				command, err := r.Command(t.Context(), postgres.RolePrimary)
 				r.must(err)
 				r.proc = pgtest.Start(t, command)
-				if err := r.WaitAccepting(t.Context()); err == nil {
+				if err := r.WaitAccepting(t.Context(), r.proc.PID()); err == nil {
 					t.Fatal("the server started without pg_twophase")
 				}
 			}

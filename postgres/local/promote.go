@@ -30,8 +30,6 @@ const (
 	// half a second of downtime to some promotions.
 	promoteRetryInterval = 10 * time.Millisecond
 	acceptPollInterval   = 10 * time.Millisecond
-	// acceptGrace is how long WaitAccepting waits for a newly started postmaster to write postmaster.pid.
-	acceptGrace = 5 * time.Second
 	// pollsBeforeHastening spares most calls of replayAndCloseArchive a change of the configuration.
 	pollsBeforeHastening = 50
 )
@@ -239,14 +237,9 @@ func (s *Server) awaitExitReason(ctx context.Context) string {
 // WaitAccepting implements postgres.Controller. It polls the status in postmaster.pid and connects only when the server
 // is ready, to keep rejected connections out of the server log. On success it makes .backup copies of the configuration
 // files, as Patroni does.
-func (s *Server) WaitAccepting(ctx context.Context) error {
-	begin := time.Now()
-	seen := false
+func (s *Server) WaitAccepting(ctx context.Context, pid int) error {
 	for {
-		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
-		alive := pgproc.IsPostmaster(p.PID, s.cfg.DataDir)
-		seen = seen || alive
-		if !alive && (seen || time.Since(begin) > acceptGrace) {
+		if pgproc.HasExited(pid) {
 			why := s.awaitExitReason(ctx)
 			if ctx.Err() == nil && !fsutil.Exists(s.dir.Join("postmaster.pid")) { // a killed postmaster leaves the file behind
 				s.conf.RecordStartFailure(why)
@@ -256,7 +249,8 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			}
 			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
-		if alive && (p.Status == "ready" || p.Status == "standby") {
+		p, _ := pgproc.ReadPIDFile(s.cfg.DataDir)
+		if pgproc.IsPostmaster(p.PID, s.cfg.DataDir) && (p.Status == "ready" || p.Status == "standby") {
 			conn, err := s.client.ConnectLocalWithoutFallback(ctx, s.cfg.Database, nil)
 			transient := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
 			if err != nil && !transient && !s.conf.RevertLockoutSettings(ctx) {

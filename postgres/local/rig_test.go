@@ -105,7 +105,7 @@ func (r *rig) start(role postgres.Role, s postgres.Settings, up postgres.Upstrea
 	command, err := r.Command(ctx, role)
 	r.must(err)
 	r.proc = pgtest.Start(r.t, command)
-	r.must(r.WaitAccepting(ctx))
+	r.must(r.WaitAccepting(ctx, r.proc.PID()))
 }
 
 // primary bootstraps a cluster.

@@ -27,7 +27,7 @@ func (r *rig) failStart(s postgres.Settings) string {
 	command, err := r.Command(ctx, postgres.RolePrimary)
 	r.must(err)
 	r.proc = pgtest.Start(r.t, command)
-	err = r.WaitAccepting(ctx)
+	err = r.WaitAccepting(ctx, r.proc.PID())
 	var start *postgres.StartError
 	require.ErrorAs(r.t, err, &start)
 	require.ErrorIs(r.t, err, postgres.ErrNotRunning)

@@ -291,7 +291,7 @@ func TestFailedStart(t *testing.T) {
 		command, err := r.Command(t.Context(), postgres.RolePrimary)
 		r.must(err)
 		r.proc = pgtest.Start(t, command)
-		if err := r.WaitAccepting(t.Context()); !errors.Is(err, postgres.ErrNotRunning) {
+		if err := r.WaitAccepting(t.Context(), r.proc.PID()); !errors.Is(err, postgres.ErrNotRunning) {
 			t.Fatalf("WaitAccepting returned %v, want ErrNotRunning", err)
 		}
 	}

@@ -75,7 +75,7 @@ func TestFailedStartIsRetried(t *testing.T) {
 		command, err := r.Command(t.Context(), postgres.RolePrimary)
 		r.must(err)
 		r.proc = pgtest.Start(t, command)
-		require.ErrorIs(t, r.WaitAccepting(t.Context()), postgres.ErrNotRunning)
+		require.ErrorIs(t, r.WaitAccepting(t.Context(), r.proc.PID()), postgres.ErrNotRunning)
 		r.start(postgres.RolePrimary, s, postgres.Upstream{})
 		r.refused(r.configure(s), "logging_collector", s.Parameters["log_directory"])
 	}

@@ -120,7 +120,7 @@ func (n *node) startAndWait(role postgres.Role, up postgres.Upstream) {
 	n.t.Helper()
 	n.configureAndStart(role, up)
 	ctx := n.callContext()
-	if err := n.ctl.WaitAccepting(ctx); err != nil {
+	if err := n.ctl.WaitAccepting(ctx, n.srv.PID()); err != nil {
 		n.t.Fatalf("%s: wait: %v\n%s", n.setup.Name, err, n.srv.LogTail())
 	}
 }

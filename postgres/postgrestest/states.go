@@ -41,19 +41,14 @@ func testNotRunning(t *testing.T, h Harness) {
 		st.Control.State != postgres.ControlShutDown {
 		t.Errorf("status of a stopped server: %+v", st)
 	}
-	// WaitAccepting must notice that the server has exited.
+	// WaitAccepting must notice at once that the server has exited, although it has not seen it running.
 	n.configureAndStart(postgres.RolePrimary, postgres.Upstream{})
-	done := make(chan error, 1)
-	n.must("wait", n.ctl.WaitAccepting(ctx))
+	n.must("wait", n.ctl.WaitAccepting(ctx, n.srv.PID()))
 	n.srv.KillPostmaster()
-	go func() { done <- n.ctl.WaitAccepting(ctx) }()
-	select {
-	case err := <-done:
-		if !errors.Is(err, postgres.ErrNotRunning) {
-			t.Errorf("waiting for a server that was killed: %v", err)
-		}
-	case <-time.After(callTimeout):
-		t.Error("waiting for a killed server did not return")
+	brief, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if err := n.ctl.WaitAccepting(brief, n.srv.PID()); !errors.Is(err, postgres.ErrNotRunning) {
+		t.Errorf("waiting for a server that was killed: %v", err)
 	}
 	st = n.ctl.Observe(ctx)
 	if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Control.State != postgres.ControlInProduction {
@@ -82,7 +77,7 @@ func testStuckStarting(t *testing.T, h Harness) {
 	}
 	ctx, cancel := context.WithTimeout(b.callContext(), 300*time.Millisecond)
 	defer cancel()
-	if err := b.ctl.WaitAccepting(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if err := b.ctl.WaitAccepting(ctx, b.srv.PID()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("waiting for a server that is still starting: %v", err)
 	}
 	// It becomes consistent once a reload gives it an upstream.
@@ -91,7 +86,7 @@ func testStuckStarting(t *testing.T, h Harness) {
 	if err != nil || !done.Changed {
 		t.Fatalf("configure: %+v %v", done, err)
 	}
-	b.must("wait", b.ctl.WaitAccepting(b.callContext()))
+	b.must("wait", b.ctl.WaitAccepting(b.callContext(), b.srv.PID()))
 }
 
 // testFrozen checks that a hung server does not block Observe beyond its context.

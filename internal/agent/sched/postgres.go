@@ -87,8 +87,8 @@ func (p *Postgres) Command(ctx context.Context, role postgres.Role) (postgres.Co
 }
 
 // WaitAccepting yields the host while it calls [postgres.Controller.WaitAccepting].
-func (p *Postgres) WaitAccepting(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.controller.WaitAccepting(ctx) })
+func (p *Postgres) WaitAccepting(ctx context.Context, pid int) error {
+	return CallErr(p.host, func() error { return p.controller.WaitAccepting(ctx, pid) })
 }
 
 // Reload yields the host while it calls [postgres.Controller.Reload].

@@ -29,7 +29,7 @@ func launch(t *testing.T, f *fakepg.Fake, role postgres.Role, up string) *fakepg
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.WaitAccepting(ctx); err != nil {
+	if err := f.WaitAccepting(ctx, 0); err != nil {
 		t.Fatal(err)
 	}
 	return p

@@ -401,7 +401,7 @@ func (f *Fake) Checkpoint(ctx context.Context) error {
 }
 
 // WaitAccepting implements postgres.Controller.
-func (f *Fake) WaitAccepting(ctx context.Context) error {
+func (f *Fake) WaitAccepting(ctx context.Context, _ int) error {
 	if err := f.recordCallAndInjectFaults(ctx, "WaitAccepting", ""); err != nil {
 		return err
 	}

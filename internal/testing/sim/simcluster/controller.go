@@ -482,7 +482,7 @@ func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string)
 }
 
 // WaitAccepting polls at the same interval as the real controller.
-func (c *controller) WaitAccepting(ctx context.Context) error {
+func (c *controller) WaitAccepting(ctx context.Context, _ int) error {
 	c.a.checkSchedulerYielded("Controller.WaitAccepting")
 	for {
 		switch n := c.n; {
