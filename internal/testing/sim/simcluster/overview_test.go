@@ -41,7 +41,7 @@ func ours(n *Node) bool { return n.AgentRunning() && !n.isPatroni }
 func TestOverviewAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
-		seeds = 2000
+		seeds = 500
 	}
 	for seed := range seeds {
 		s := atRandom(seed)

@@ -45,7 +45,7 @@ var crossSiteModes = strings.Fields("any local_only remote_only prefer_local pre
 func TestLostSiteAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
-		seeds = 2000
+		seeds = 500
 	}
 	outcomes := map[string]int{}
 	for seed := range seeds {

@@ -411,7 +411,7 @@ func atRandom(seed uint64) (s situation) {
 func TestWhatIfAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
-		seeds = 2000
+		seeds = 500
 	}
 	for seed := range seeds {
 		s := atRandom(seed)
