@@ -37,7 +37,7 @@ jobs:
   test-all:
     if: github.event_name != 'push'
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     container: *debian
     steps:
       - uses: actions/checkout@v5
