@@ -316,8 +316,8 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 	if len(stored.Dynamic.Unusable) > 0 {
 		value = cluster.EncodeConfig(c.rawDynamic)
 	}
-	isRetryDue := c.dynamicFileRetryAt != 0 && c.Host.Now() >= c.dynamicFileRetryAt
-	if bytes.Equal(value, c.dynamicFileContent) && !isRetryDue {
+	isRetry := bytes.Equal(value, c.dynamicFileContent)
+	if isRetry && (c.dynamicFileRetryAt == 0 || c.Host.Now() < c.dynamicFileRetryAt) {
 		return
 	}
 	value = bytes.Clone(value)
@@ -325,9 +325,14 @@ func (c *Config) SaveDynamicFile(ctx context.Context) {
 	c.Host.Go(func() {
 		err := c.DataDisk.Save(ctx, DynamicConfigFileName, value)
 		c.savingDynamicFile = false
+		if err != nil {
+			c.dynamicFileRetryAt = c.Host.Now() + time.Minute
+		}
+		if isRetry { // The failure has been logged, and a callback would start a cycle, which reads the DCS.
+			return
+		}
 		c.Inbox.Post(func() {
 			if err != nil {
-				c.dynamicFileRetryAt = c.Host.Now() + time.Minute
 				c.Log.Warn("failed to save copy of the dynamic configuration", "file", DynamicConfigFileName, "error", err)
 			}
 		})
