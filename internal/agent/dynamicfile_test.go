@@ -115,7 +115,7 @@ func TestFailedCopyIsRepeated(t *testing.T) {
 		defer b.stop()
 		disk.set(func() { disk.full = true })
 		close(disk.word)
-		time.Sleep(30 * time.Second)
+		<-time.After(30 * time.Second)
 		disk.set(func() { disk.full = false })
 		b.until("the copy is saved", time.Minute, func() bool { _, last, _ := disk.state(); return last == "0" })
 		begun, _, _ := disk.state()
