@@ -47,7 +47,7 @@ type node struct {
 	fake    *fakepg.Fake
 	guard   *guard
 	store   *faultydcs.Store
-	lost    bool // the machine has failed
+	lost    atomic.Bool // the machine has failed
 	cancel  context.CancelFunc
 	done    chan error
 }
@@ -148,7 +148,7 @@ func (c *testCluster) advance(d time.Duration) {
 		synctest.Wait()
 		for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
 			n := c.nodes[name]
-			if !n.lost {
+			if !n.lost.Load() {
 				c.series.add(int(time.Since(c.began)/interval), name, scrape(c.t, n))
 			}
 			if n.agent().Report().Writable {
@@ -168,7 +168,7 @@ func scrape(t *testing.T, n *node) []byte {
 // leader returns the node that accepts writes, or nil.
 func (c *testCluster) leader() *node {
 	for _, n := range c.nodes {
-		if r := n.agent().Report(); !n.lost && r.Writable && time.Now().Before(r.LeaderUntil) {
+		if r := n.agent().Report(); !n.lost.Load() && r.Writable && time.Now().Before(r.LeaderUntil) {
 			return n
 		}
 	}
@@ -178,14 +178,14 @@ func (c *testCluster) leader() *node {
 // replica returns the first live node that is not the leader.
 func (c *testCluster) replica() *node {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.nodes)), func(name string) bool {
-		return c.nodes[name] == c.leader() || c.nodes[name].lost
+		return c.nodes[name] == c.leader() || c.nodes[name].lost.Load()
 	})
 	return c.nodes[names[0]]
 }
 
 // lose simulates the failure of a node's machine.
 func (c *testCluster) lose(n *node) {
-	n.lost = true
+	n.lost.Store(true)
 	n.store.Inject(faultydcs.Hang, 0)
 	n.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned, s.Hung = true, true })
 }
@@ -228,7 +228,7 @@ func (c network) RoundTrip(req *http.Request) (*http.Response, error) {
 		c.diagnosticsRequests.Add(1)
 	}
 	n := c.nodes[req.URL.Hostname()]
-	if n == nil || n.lost || c.from.lost {
+	if n == nil || n.lost.Load() || c.from.lost.Load() {
 		return nil, errors.New("connection refused")
 	}
 	received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
