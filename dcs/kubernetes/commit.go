@@ -204,7 +204,7 @@ func (s *Store) commitInLeaderObject(ctx context.Context, c *clusterView, ops []
 		return nil, err
 	}
 	change[txnLogAnnotation] = new(next.encode())
-	o, err := s.writeObject(ctx, leaderObjectSuffix, c.objects[leaderObjectSuffix], change, s.endpointSubsets(c, next, ops))
+	o, err := s.writeLeaderObject(ctx, c.objects[leaderObjectSuffix], change, s.endpointSubsets(c, next, ops))
 	if err != nil {
 		return nil, err
 	}
@@ -239,12 +239,17 @@ func (s *Store) propagateCommittedChanges(ctx context.Context, c *clusterView) (
 func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
 	next := txnLog{Last: c.txnLog.nextTxnNumber(), Keys: make(map[string]txnLogEntry), Ahead: make(map[string]map[string]*string),
 		HolderPod: c.txnLog.HolderPod}
-	for key, e := range c.txnLog.Keys {
+	for key, e := range c.entries() {
 		switch p, ok := knownLocations[key]; {
 		case ok && e.Sum != p.checksum(c.annotations(p.objectSuffix)): // overwritten by another program
+			if p.objectSuffix != leaderObjectSuffix {
+				// That program may restore the value, and the entry would match again. An entry without a checksum
+				// hides it until the next put, and spares a renewal the write to a second object.
+				next.Keys[key] = txnLogEntry{Version: e.Version}
+			}
 		case e.Session != "" && !c.hasSession(e.Session): // expired with its session
 			ops = append([]dcs.Op{dcs.Delete(key)}, ops...)
-		default:
+		case p.objectSuffix == leaderObjectSuffix:
 			next.Keys[key] = e
 		}
 	}
@@ -253,18 +258,25 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 		delete(next.Keys, o.Key)
 		value := append([]byte{}, o.Value...) // not nil
 		e := txnLogEntry{Version: next.Last, Session: o.Session, Value: &value}
-		if p, ok := knownLocations[o.Key]; ok {
-			set := change
-			if p.objectSuffix != leaderObjectSuffix {
-				if next.Ahead[p.objectSuffix] == nil {
-					next.Ahead[p.objectSuffix] = make(map[string]*string)
-				}
-				set = next.Ahead[p.objectSuffix]
+		p, ok := knownLocations[o.Key]
+		set := change
+		if p.objectSuffix != leaderObjectSuffix {
+			if next.Ahead[p.objectSuffix] == nil {
+				next.Ahead[p.objectSuffix] = make(map[string]*string)
 			}
+			set = next.Ahead[p.objectSuffix]
+		}
+		if ok {
 			planPatroniKeyOp(c, p, o, set, &e, ttl)
 		}
-		if !o.Delete {
-			next.Keys[o.Key], versions[o.Key] = e, next.Last
+		if o.Delete {
+			continue
+		}
+		versions[o.Key] = next.Last
+		if p.objectSuffix == leaderObjectSuffix {
+			next.Keys[o.Key] = e
+		} else {
+			set[entryAnnotation(o.Key)] = new(txnLog{Last: e.Version, Keys: map[string]txnLogEntry{o.Key: e}}.encode())
 		}
 	}
 	if _, ok := versions["lease"]; ok {
@@ -287,6 +299,9 @@ func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*s
 			if _, exists := was[f.name]; exists {
 				set[f.name] = nil
 			}
+		}
+		if _, exists := was[entryAnnotation(o.Key)]; exists {
+			set[entryAnnotation(o.Key)] = nil
 		}
 		return
 	}

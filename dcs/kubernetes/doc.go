@@ -4,8 +4,9 @@
 //
 // Keys are stored where Patroni stores them: in annotations of Endpoints or ConfigMaps, and member keys in their Pods.
 // The object that holds the leader key is called the leader object. Its annotation named pgregent is a
-// transaction log, which holds versions, sessions and the keys that Patroni does not know. Writes by other programs are
-// detected by checksums and take effect.
+// transaction log, which holds versions, sessions and the keys that have no annotation of their own. The version and
+// session of a key in another object are in that object. Writes by other programs are detected by checksums and take
+// effect.
 //
 // # Transactions
 //

@@ -28,7 +28,7 @@ const membersPrefix = "members/"
 
 func isMemberKey(key string) bool { return strings.HasPrefix(key, membersPrefix) }
 
-// keyLocation describes where Patroni stores a key.
+// keyLocation describes the annotations in which a key is stored.
 type keyLocation struct {
 	objectSuffix string
 
@@ -56,8 +56,9 @@ const (
 	annotationTransitions = "transitions"
 )
 
-// keyLocations returns the locations of Patroni's keys and of the lease record, which must change atomically with the
-// leader key. All other keys are in the transaction log.
+// keyLocations returns the locations of Patroni's keys, of the lease record, which must change atomically with the
+// leader key, and of the keys that only reports read, which would otherwise be sent with every renewal. All other keys
+// are in the transaction log.
 func keyLocations() map[string]keyLocation {
 	one := func(object, name string, related ...string) keyLocation {
 		return keyLocation{objectSuffix: object, fields: []annotationField{{name, true}}, relatedAnnotations: related}
@@ -72,6 +73,10 @@ func keyLocations() map[string]keyLocation {
 		"history":    one(configSuffix, "history"),
 		"failover":   {objectSuffix: failoverSuffix, fields: []annotationField{{"leader", true}, {"member", true}, {"scheduled_at", true}, {"site", true}}},
 		"sync":       {objectSuffix: syncSuffix, fields: []annotationField{{"leader", true}, {"quorum", false}, {"sync_standby", true}}},
+
+		"backups":       one(configSuffix, "backups"),
+		"config_author": one(configSuffix, "config_author"),
+		"seen_members":  one(configSuffix, "seen_members"),
 	}
 }
 

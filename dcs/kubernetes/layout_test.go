@@ -33,6 +33,8 @@ func TestObjects(t *testing.T) {
 		"as-patroni-reads-them":   objectsRead,
 		"leader-of-patroni":       foreignLeader,
 		"same-name-with-patroni":  sameName,
+		"small-leader-object":     leaderObjectStaysSmall,
+		"edited-and-changed-back": editedAndChangedBack,
 		"renewed-by-writes":       renewedByWrites,
 		"sessions-that-end":       sessionsEnd,
 		"decided-and-not-written": halfWritten,
@@ -221,6 +223,47 @@ func objectsRead(w *world) {
 		if now := w.wantItem(w.store, key, value); now.Version == was.Version {
 			w.Errorf("%s was rewritten with the same version", key)
 		}
+	}
+}
+
+// leaderObjectStaysSmall checks that the keys of other objects add nothing to the leader object, which every member
+// receives with each renewal.
+func leaderObjectStaysSmall(w *world) {
+	renewal := dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1"))}}
+	w.commit(renewal)
+	before := fmt.Sprint(w.annotations("endpoints/demo"))
+	keys := []string{"config", "initialize", "history", "sync", "failover", "config_author", "seen_members", "backups"}
+	versions := make(map[string]dcs.Version)
+	for _, key := range keys {
+		maps.Copy(versions, w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(`{"a": 1}`))}}))
+	}
+	w.commit(renewal)
+	if after := fmt.Sprint(w.annotations("endpoints/demo")); len(after) != len(before) {
+		w.Errorf("the leader object grew from %s to %s", before, after)
+	}
+	other := w.open()
+	for _, key := range keys {
+		if it := w.wantItem(other, key, `{"a": 1}`); it.Version != versions[key] {
+			w.Errorf("%s has the version %d, but was put at %d", key, it.Version, versions[key])
+		}
+	}
+}
+
+// editedAndChangedBack checks that a key does not regain its version when another program restores its value. A
+// condition on that version would hold although the key had changed in between.
+func editedAndChangedBack(w *world) {
+	put := dcs.Txn{Then: []dcs.Op{dcs.Put("sync", []byte(`{"leader":"demo-0"}`))}}
+	first := w.commit(put)["sync"]
+	for _, leader := range []string{"demo-1", "demo-0"} {
+		w.annotate("endpoints/demo-sync", map[string]any{"leader": leader})
+		w.read(w.store)
+		w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte(leader))}})
+	}
+	if it := w.wantItem(w.open(), "sync", `{"leader":"demo-0"}`); it.Version == first {
+		w.Error("the key has regained its old version")
+	}
+	if again := w.commit(put)["sync"]; w.wantItem(w.open(), "sync", `{"leader":"demo-0"}`).Version != again {
+		w.Error("the key does not have the version of its last put")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -32,7 +33,27 @@ type Port struct {
 	Protocol string `json:"protocol,omitempty"`
 }
 
-// endpointSubsets returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal rewrites
+// writtenSubsets are the subsets of the leader object at the resourceVersion that a write of this Store produced.
+type writtenSubsets struct {
+	version string
+	subsets any
+}
+
+// writeLeaderObject is like writeObject, but omits subsets that the object is known to have, because nobody has written
+// it since this Store set them.
+func (s *Store) writeLeaderObject(ctx context.Context, was object, change map[string]*string, subsets any) (object, error) {
+	send := subsets
+	if last := s.lastSubsets.Load(); last != nil && last.version == was.Metadata.Version && reflect.DeepEqual(last.subsets, subsets) {
+		send = nil
+	}
+	o, err := s.writeObject(ctx, leaderObjectSuffix, was, change, send)
+	if err == nil {
+		s.lastSubsets.Store(&writtenSubsets{o.Metadata.Version, subsets})
+	}
+	return o, err
+}
+
+// endpointSubsets returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal has
 // them, to revert external changes.
 func (s *Store) endpointSubsets(c *clusterView, next txnLog, ops []dcs.Op) any {
 	if s.config.Service == nil || !s.config.UseEndpoints {

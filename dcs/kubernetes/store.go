@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -45,6 +46,8 @@ type Store struct {
 
 	// joiningMembers holds the member keys that were created in a Pod and for which finishMemberKeyCreation has not succeeded yet.
 	joiningMembers sync.Map
+
+	lastSubsets atomic.Pointer[writtenSubsets]
 
 	txnSlot     chan struct{} // held during a transaction
 	sessionSlot chan struct{} // held while a session is opened, renewed or closed
@@ -97,7 +100,7 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// Limits implements dcs.Store. In addition, a cluster's keys share about 256 KiB, after compression.
+// Limits implements dcs.Store. In addition, the keys of one object share about 256 KiB.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: maxExpiryDelay, PreferredTTL: preferredTTL}
 }

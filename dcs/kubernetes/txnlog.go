@@ -18,6 +18,10 @@ import (
 // Pod it is the txnLogEntry of the member's key.
 const txnLogAnnotation = "pgregent"
 
+// entryAnnotation returns the name of the annotation that holds the txnLogEntry of a key in one of the other objects. The
+// entry is next to the value, because every member receives the transaction log with each lease renewal.
+func entryAnnotation(key string) string { return txnLogAnnotation + "/" + key }
+
 // txnLog holds what Patroni's annotations cannot express: versions, sessions, keys unknown to Patroni, and pending
 // writes to the other objects. Every transaction writes it, which serializes them.
 type txnLog struct {

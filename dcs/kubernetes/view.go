@@ -33,6 +33,20 @@ func (c *clusterView) annotations(name string) map[string]string {
 	return o.Metadata.Annotations
 }
 
+// entries returns the entries of the transaction log and of the other objects, by key. The log takes precedence.
+func (c *clusterView) entries() map[string]txnLogEntry {
+	all := make(map[string]txnLogEntry)
+	for key, p := range knownLocations {
+		// Without a readable entry, the key counts as written by another program.
+		b, err := decodeTxnLog(c.annotations(p.objectSuffix)[entryAnnotation(key)])
+		if e, ok := b.Keys[key]; ok && err == nil {
+			all[key] = e
+		}
+	}
+	maps.Copy(all, c.txnLog.Keys)
+	return all
+}
+
 // objectsWithPendingChanges returns the objects to which committed changes have not been written yet.
 func (c *clusterView) objectsWithPendingChanges() (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c.txnLog.Ahead)) {
@@ -90,7 +104,8 @@ func (c *clusterView) buildItemsFromObjects(gone func(annotations map[string]str
 	put := func(key string, value []byte, version uint64, session string) {
 		c.items[key] = dcs.Item{Key: key, Value: value, Version: dcs.Version(version), Session: session}
 	}
-	for key, e := range c.txnLog.Keys {
+	entries := c.entries()
+	for key, e := range entries {
 		_, ok := knownLocations[key]
 		_, pod := c.podOfKey(key)
 		if !ok && !pod && e.Value != nil && (e.Session == "" || c.hasSession(e.Session)) {
@@ -100,7 +115,7 @@ func (c *clusterView) buildItemsFromObjects(gone func(annotations map[string]str
 	for key, p := range knownLocations {
 		annotations := c.annotations(p.objectSuffix)
 		value, exists := p.decode(annotations)
-		e, logged := c.txnLog.Keys[key]
+		e, logged := entries[key]
 		switch {
 		case logged && e.Sum == p.checksum(annotations):
 			if e.Value != nil {

@@ -14,6 +14,7 @@ func objectDifferences() []objectDifference {
 		{`.*: endpoints SCOPE lease/.*`, ``, `.*`, "the lease record, which determines the leader"},
 		{`.*: (endpoints|pods) \S+ pgregent(/.*)?`, ``, `.*`,
 			"versions and sessions, which dcs.Store requires and Kubernetes lacks"},
+		{`.*: endpoints SCOPE-config (config_author|seen_members)(/.*)?`, ``, `.*`, "keys that only pgregent has"},
 		{`.*: endpoints SCOPE-sessions.*`, ``, `.*`, "sessions, so that a member whose agent has died leaves the list"},
 		{`.*: endpoints \S+ control-plane.alpha.kubernetes.io/leader`, ``, `""`,
 			"the annotation keeps Kubernetes from deleting Endpoints without a Service when its controllers start"},
