@@ -218,7 +218,8 @@ postgresql: {basebackup: [checkpoint: fast]}
 tags: {replicatefrom: second}
 postgresql: {basebackup: [checkpoint: fast]}
 `}}, changes: []change{
-			{marker: "zz_1", config: `{"slots": {"typed": {"type": "physical"}, "empty": {}, "null": null, "zero": 0,
+			// pgregent's API refuses to add an invalid name, but patronictl writes to the DCS.
+			{marker: "zz_1", stored: `{"slots": {"typed": {"type": "physical"}, "empty": {}, "null": null, "zero": 0,
 				"changes": {"type": "logical", "database": "postgres", "plugin": "test_decoding"},
 				"incomplete": {"type": "logical"}, "With-Dash": {"type": "physical"}, "zz_1": {"type": "physical"}}}`},
 			{marker: "zz_2", sql: []string{"SELECT pg_create_physical_replication_slot('kept_by_name')",

@@ -2,6 +2,7 @@ package samefile
 
 import (
 	"context"
+	"encoding/json"
 	"maps"
 	"net/http"
 	"slices"
@@ -49,6 +50,7 @@ type testCase struct {
 type change struct {
 	sql          []string
 	config       string    // PATCH /config; includes a marker slot that both members must create
+	stored       string    // like config, but its top-level keys are written directly to the DCS
 	marker       string    // name of the marker slot
 	post         string    // POST /switchover
 	reinitialize bool      // POST /reinitialize to the second member
@@ -226,6 +228,16 @@ func (m *member) change(c change) {
 	for _, statement := range c.sql {
 		_, err := conn.Exec(ctx, statement)
 		require.NoError(m.t, err, statement)
+	}
+	if c.stored != "" {
+		key, err := m.Cluster.Store.Get("config")
+		require.NoError(m.t, err)
+		var config map[string]json.RawMessage
+		require.NoError(m.t, json.Unmarshal([]byte(key.Value), &config))
+		require.NoError(m.t, json.Unmarshal([]byte(c.stored), &config))
+		value, err := json.Marshal(config)
+		require.NoError(m.t, err)
+		require.NoError(m.t, m.Cluster.Store.Put("config", string(value)))
 	}
 	if c.config != "" {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPatch, m.api("/config"), strings.NewReader(c.config))
