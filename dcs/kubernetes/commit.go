@@ -243,8 +243,9 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 		switch p, ok := knownLocations[key]; {
 		case ok && e.Sum != p.checksum(c.annotations(p.objectSuffix)): // overwritten by another program
 			if p.objectSuffix != leaderObjectSuffix {
-				// That program may restore the value, and the entry would match again. An entry without a checksum
-				// hides it until the next put, and spares a renewal the write to a second object.
+				// If the other program restored the old value, the key would regain its old version. Removing the key's
+				// entryAnnotation would cost a second write, so the log overrides it until the next put, with an entry
+				// whose checksum does not match.
 				next.Keys[key] = txnLogEntry{Version: e.Version}
 			}
 		case e.Session != "" && !c.hasSession(e.Session): // expired with its session
@@ -290,8 +291,8 @@ func (s *Store) planLeaderObjectUpdate(c *clusterView, ops []dcs.Op, versions ma
 	return next, change
 }
 
-// planPatroniKeyOp translates an operation on one of Patroni's keys into annotation changes, and completes the key's
-// entry in the transaction log.
+// planPatroniKeyOp translates an operation on a key in knownLocations into annotation changes, and completes the key's
+// txnLogEntry.
 func planPatroniKeyOp(c *clusterView, p keyLocation, o dcs.Op, set map[string]*string, e *txnLogEntry, ttl *string) {
 	if o.Delete {
 		was := c.annotations(p.objectSuffix)

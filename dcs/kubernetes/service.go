@@ -53,8 +53,8 @@ func (s *Store) writeLeaderObject(ctx context.Context, was object, change map[st
 	return o, err
 }
 
-// endpointSubsets returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal has
-// them, to revert external changes.
+// endpointSubsets returns the Endpoints subsets for a transaction, or nil to leave them unchanged. It returns them
+// for each renewal too, so that a change by another program is reverted.
 func (s *Store) endpointSubsets(c *clusterView, next txnLog, ops []dcs.Op) any {
 	if s.config.Service == nil || !s.config.UseEndpoints {
 		return nil

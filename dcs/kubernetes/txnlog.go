@@ -22,8 +22,9 @@ const txnLogAnnotation = "pgregent"
 // entry is next to the value, because every member receives the transaction log with each lease renewal.
 func entryAnnotation(key string) string { return txnLogAnnotation + "/" + key }
 
-// txnLog holds what Patroni's annotations cannot express: versions, sessions, keys unknown to Patroni, and pending
-// writes to the other objects. Every transaction writes it, which serializes them.
+// txnLog holds what Patroni's annotations cannot express: the versions and sessions of the leader object's keys, keys
+// without an annotation of their own, and pending writes to the other objects. Every transaction writes it, which
+// serializes them.
 type txnLog struct {
 	// Last is the number of the last transaction, and the version of the keys that it put. Numbering starts at the
 	// current time in microseconds, so that no number is reused if the object with the log is deleted and recreated.

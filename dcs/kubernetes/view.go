@@ -33,7 +33,8 @@ func (c *clusterView) annotations(name string) map[string]string {
 	return o.Metadata.Annotations
 }
 
-// entries returns the entries of the transaction log and of the other objects, by key. The log takes precedence.
+// entries returns the txnLogEntry of each key, from the transaction log or from the key's entryAnnotation. If both have
+// one, that of the log counts: it marks a key that another program has overwritten (see planLeaderObjectUpdate).
 func (c *clusterView) entries() map[string]txnLogEntry {
 	all := make(map[string]txnLogEntry)
 	for key, p := range knownLocations {
