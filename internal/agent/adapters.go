@@ -51,7 +51,7 @@ func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace
 	return sched.CallUserCode(ctx, h, grace, f)
 }
 
-// adaptRoster wraps Config.Roster, which lists the cluster's data members, so that a call yields the host. It returns
+// adaptRoster wraps Config.Roster, which lists the cluster's data members, so that other activities run during a call. It returns
 // nil if roster is nil.
 func (d Deps) adaptRoster(roster func(context.Context) ([]string, error)) dcsstate.RosterFunc {
 	if roster == nil {

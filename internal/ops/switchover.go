@@ -57,7 +57,8 @@ func ValidateRequiredFields(kind LeaderChangeKind, f cluster.Failover, scheduled
 	return &api.Refusal{Text: why, Err: api.ErrInvalid}
 }
 
-// ValidateCandidate is the part of [ValidateLeaderChange] that Patroni runs after it has parsed the schedule.
+// ValidateCandidate checks that f names a candidate if the cluster is paused, and that the candidate is not the leader. It is the
+// part of [ValidateLeaderChange] that Patroni runs after it has parsed the schedule.
 func ValidateCandidate(f cluster.Failover, paused bool) error {
 	switch {
 	case paused && f.Candidate == "":

@@ -52,7 +52,7 @@ const (
 	maxEventDisorder = time.Minute
 )
 
-// Update fetches a member's new events and merges them into the cache. It yields the host while it merges.
+// Update fetches a member's new events and merges them into the cache. Other activities run while it merges.
 func (m *Cache) Update(host sched.Host, member string,
 	fetch func(since time.Time, newest int) (eventlog.Lines, error)) error {
 	last := m.byMember[member]

@@ -31,7 +31,7 @@ const (
 // disk has recovered. Except for Load, its methods must be called under the host.
 type Dir struct {
 	host sched.Host
-	disk component.Disk // its Save yields the host
+	disk component.Disk // other activities run during its Save
 
 	files    []*file
 	progress diskwait.WriteTracker
