@@ -200,8 +200,11 @@ func TestPrivilegedSmallDisk(t *testing.T) {
 	m.AwaitValue("SHOW max_wal_size", "128MB")
 	const limitSQL = "SELECT setting::int BETWEEN %d AND %d FROM pg_settings WHERE name = 'max_slot_wal_keep_size'"
 	m.AwaitValue(fmt.Sprintf(limitSQL, 650, 850), "t")
-	require.NoError(t, os.WriteFile(filepath.Join(disk, "ballast"), make([]byte, 350<<20), 0o600))
-	m.AwaitValue(fmt.Sprintf(limitSQL, 300, 500), "t")
+	// While no slot retains much, the limit follows only changes of more than a quarter. The first file is such a change. The
+	// second is not, and has to count once a slot approaches the limit.
+	require.NoError(t, os.WriteFile(filepath.Join(disk, "ballast1"), make([]byte, 240<<20), 0o600))
+	m.AwaitValue(fmt.Sprintf(limitSQL, 450, 600), "t")
+	require.NoError(t, os.WriteFile(filepath.Join(disk, "ballast2"), make([]byte, 110<<20), 0o600))
 
 	conn, err := m.Connect(t.Context())
 	require.NoError(t, err)
@@ -218,6 +221,7 @@ func TestPrivilegedSmallDisk(t *testing.T) {
 	writeSegments(4)
 	require.False(t, hasFinding(t, m, "slot_near_limit"))
 	writeSegments(12)
+	m.AwaitValue(fmt.Sprintf(limitSQL, 300, 500), "t")
 	awaitFinding(t, m, "slot_near_limit", true)
 	require.False(t, hasFinding(t, m, "slot_invalidated"))
 	writeSegments(48) // This is more than the disk can hold.
