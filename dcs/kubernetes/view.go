@@ -34,7 +34,7 @@ func (c *clusterView) annotations(name string) map[string]string {
 }
 
 // entries returns the txnLogEntry of each key, from the transaction log or from the key's entryAnnotation. If both have
-// one, that of the log counts: it marks a key that another program has overwritten (see planLeaderObjectUpdate).
+// one, the log's entry is used. It means that another program has overwritten the key; see planLeaderObjectUpdate.
 func (c *clusterView) entries() map[string]txnLogEntry {
 	all := make(map[string]txnLogEntry)
 	for key, p := range knownLocations {

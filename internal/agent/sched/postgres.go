@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Postgres adapts a postgres.Controller to a Host: every blocking method yields while it runs. It does not embed the
-// controller, because a promoted method would block without yielding.
+// Postgres adapts a postgres.Controller to a Host: while one of its methods blocks, the node's other activities,
+// such as the HA loop, can run. It does not embed the controller, because a promoted method would block them all.
 //
 // It has the methods of the core and of all capabilities. Unless documented otherwise, a method whose capability is
 // missing returns an error that names the capability and wraps errors.ErrUnsupported.
@@ -32,13 +32,13 @@ func missingCapabilityError(capability string) error {
 	return fmt.Errorf("%w: the PostgreSQL controller lacks the %s capability", errors.ErrUnsupported, capability)
 }
 
-// Observe calls [postgres.Controller.Observe], and lets other activities run meanwhile.
+// Observe calls [postgres.Controller.Observe].
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.withFeatures(p.controller.Observe(ctx)) })
 	return s
 }
 
-// ObserveCached calls [postgres.Controller.ObserveCached], and lets other activities run meanwhile.
+// ObserveCached calls [postgres.Controller.ObserveCached].
 func (p *Postgres) ObserveCached(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.withFeatures(p.controller.ObserveCached(ctx)) })
 	return s
@@ -52,12 +52,12 @@ func (p *Postgres) withFeatures(s postgres.Status) postgres.Status {
 	return s
 }
 
-// WALEnd calls [postgres.Controller.WALEnd], and lets other activities run meanwhile.
+// WALEnd calls [postgres.Controller.WALEnd].
 func (p *Postgres) WALEnd(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.controller.WALEnd(ctx) })
 }
 
-// Identify calls [postgres.Controller.Identify], and lets other activities run meanwhile.
+// Identify calls [postgres.Controller.Identify].
 func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.controller.Identify(ctx, from) })
 }
@@ -65,48 +65,48 @@ func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres
 // HasFastFailover reports whether the controller implements [feature.FastFailover]. The next two methods require that.
 func (p *Postgres) HasFastFailover() bool { return p.features.FastFailover != nil }
 
-// IdentifyOncePromoted calls [feature.FastFailover.IdentifyOncePromoted], and lets other activities run meanwhile.
+// IdentifyOncePromoted calls [feature.FastFailover.IdentifyOncePromoted].
 func (p *Postgres) IdentifyOncePromoted(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.features.FastFailover.IdentifyOncePromoted(ctx, from) })
 }
 
-// StageSyncStandbys calls [feature.FastFailover.StageSyncStandbys], and lets other activities run meanwhile.
+// StageSyncStandbys calls [feature.FastFailover.StageSyncStandbys].
 func (p *Postgres) StageSyncStandbys(names string) error {
 	return CallErr(p.host, func() error { return p.features.FastFailover.StageSyncStandbys(names) })
 }
 
-// Configure calls [postgres.Controller.Configure], and lets other activities run meanwhile.
+// Configure calls [postgres.Controller.Configure].
 func (p *Postgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	return Call(p.host, func() (postgres.ConfigureResult, error) { return p.controller.Configure(ctx, s, role, up) })
 }
 
-// Command calls [postgres.Controller.Command], and lets other activities run meanwhile.
+// Command calls [postgres.Controller.Command].
 func (p *Postgres) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
 	return Call(p.host, func() (postgres.Command, error) { return p.controller.Command(ctx, role) })
 }
 
-// WaitAccepting calls [postgres.Controller.WaitAccepting], and lets other activities run meanwhile.
+// WaitAccepting calls [postgres.Controller.WaitAccepting].
 func (p *Postgres) WaitAccepting(ctx context.Context, pid int) error {
 	return CallErr(p.host, func() error { return p.controller.WaitAccepting(ctx, pid) })
 }
 
-// Reload calls [postgres.Controller.Reload], and lets other activities run meanwhile.
+// Reload calls [postgres.Controller.Reload].
 func (p *Postgres) Reload(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.controller.Reload(ctx) })
 }
 
-// Promote calls [postgres.Controller.Promote], and lets other activities run meanwhile.
+// Promote calls [postgres.Controller.Promote].
 func (p *Postgres) Promote(ctx context.Context, id string, minTimeline wal.Timeline) error {
 	return CallErr(p.host, func() error { return p.controller.Promote(ctx, id, minTimeline) })
 }
 
-// Checkpoint calls [postgres.Controller.Checkpoint], and lets other activities run meanwhile.
+// Checkpoint calls [postgres.Controller.Checkpoint].
 func (p *Postgres) Checkpoint(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.controller.Checkpoint(ctx) })
 }
 
-// Initdb calls [postgres.Bootstrapper.Initdb], and lets other activities run meanwhile.
+// Initdb calls [postgres.Bootstrapper.Initdb].
 func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
 	if p.caps.Bootstrap == nil {
 		return missingCapabilityError("Bootstrap")
@@ -114,7 +114,7 @@ func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress))
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.Initdb(ctx, progress) })
 }
 
-// PrepareCluster calls [postgres.Bootstrapper.PrepareCluster], and lets other activities run meanwhile.
+// PrepareCluster calls [postgres.Bootstrapper.PrepareCluster].
 func (p *Postgres) PrepareCluster(ctx context.Context) error {
 	if p.caps.Bootstrap == nil {
 		return missingCapabilityError("Bootstrap")
@@ -122,7 +122,7 @@ func (p *Postgres) PrepareCluster(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.caps.Bootstrap.PrepareCluster(ctx) })
 }
 
-// AbandonCluster calls [postgres.Bootstrapper.AbandonCluster], and lets other activities run meanwhile.
+// AbandonCluster calls [postgres.Bootstrapper.AbandonCluster].
 func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
 	if p.caps.Bootstrap == nil {
 		return "", missingCapabilityError("Bootstrap")
@@ -130,7 +130,7 @@ func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
 	return Call(p.host, func() (string, error) { return p.caps.Bootstrap.AbandonCluster(ctx) })
 }
 
-// CheckClone calls [postgres.Cloner.CheckClone], and lets other activities run meanwhile.
+// CheckClone calls [postgres.Cloner.CheckClone].
 func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
 	if p.caps.Clone == nil {
 		return missingCapabilityError("Clone")
@@ -138,7 +138,7 @@ func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
 	return CallErr(p.host, func() error { return p.caps.Clone.CheckClone(ctx, from) })
 }
 
-// Clone calls [postgres.Cloner.Clone], and lets other activities run meanwhile.
+// Clone calls [postgres.Cloner.Clone].
 func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Clone == nil {
 		return missingCapabilityError("Clone")
@@ -146,7 +146,7 @@ func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress fun
 	return CallErr(p.host, func() error { return p.caps.Clone.Clone(ctx, from, progress) })
 }
 
-// PreserveDivergedWAL calls [postgres.Rewinder.PreserveDivergedWAL], and lets other activities run meanwhile.
+// PreserveDivergedWAL calls [postgres.Rewinder.PreserveDivergedWAL].
 func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	if p.caps.Rewind == nil {
 		return postgres.DivergedWAL{}, missingCapabilityError("Rewind")
@@ -156,7 +156,7 @@ func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Positi
 	})
 }
 
-// Rewind calls [postgres.Rewinder.Rewind], and lets other activities run meanwhile.
+// Rewind calls [postgres.Rewinder.Rewind].
 func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	if p.caps.Rewind == nil {
 		return missingCapabilityError("Rewind")
@@ -164,7 +164,7 @@ func (p *Postgres) Rewind(ctx context.Context, from postgres.Source, progress fu
 	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from, progress) })
 }
 
-// SyncSlots calls [postgres.SlotManager.SyncSlots], and lets other activities run meanwhile.
+// SyncSlots calls [postgres.SlotManager.SyncSlots].
 func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	if p.caps.Slots == nil {
 		return nil, missingCapabilityError("Slots")
@@ -172,7 +172,7 @@ func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]st
 	return Call(p.host, func() ([]string, error) { return p.caps.Slots.SyncSlots(ctx, w) })
 }
 
-// CopySlots calls [postgres.SlotManager.CopySlots], and lets other activities run meanwhile.
+// CopySlots calls [postgres.SlotManager.CopySlots].
 func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	if p.caps.Slots == nil {
 		return missingCapabilityError("Slots")
@@ -180,7 +180,7 @@ func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names
 	return CallErr(p.host, func() error { return p.caps.Slots.CopySlots(ctx, w, names) })
 }
 
-// SetSyncStandbys calls [postgres.SyncReplicator.SetSyncStandbys], and lets other activities run meanwhile.
+// SetSyncStandbys calls [postgres.SyncReplicator.SetSyncStandbys].
 func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	if p.caps.SyncReplication == nil {
 		return 0, missingCapabilityError("SyncReplication")
@@ -188,7 +188,7 @@ func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, 
 	return Call(p.host, func() (wal.LSN, error) { return p.caps.SyncReplication.SetSyncStandbys(ctx, names) })
 }
 
-// StopReceiving calls [postgres.SyncReplicator.StopReceiving], and lets other activities run meanwhile.
+// StopReceiving calls [postgres.SyncReplicator.StopReceiving].
 func (p *Postgres) StopReceiving(ctx context.Context) error {
 	if p.caps.SyncReplication == nil {
 		return missingCapabilityError("SyncReplication")
@@ -196,7 +196,7 @@ func (p *Postgres) StopReceiving(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.caps.SyncReplication.StopReceiving(ctx) })
 }
 
-// UnblockReplay calls [postgres.SyncReplicator.UnblockReplay], and lets other activities run meanwhile.
+// UnblockReplay calls [postgres.SyncReplicator.UnblockReplay].
 // It does nothing if that capability is missing.
 func (p *Postgres) UnblockReplay(ctx context.Context) {
 	if p.caps.SyncReplication == nil {
@@ -205,7 +205,7 @@ func (p *Postgres) UnblockReplay(ctx context.Context) {
 	p.host.Call(func() { p.caps.SyncReplication.UnblockReplay(ctx) })
 }
 
-// ArchiveInheritedWAL calls [postgres.Archiver.ArchiveInheritedWAL], and lets other activities run meanwhile.
+// ArchiveInheritedWAL calls [postgres.Archiver.ArchiveInheritedWAL].
 func (p *Postgres) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) ([]string, error) {
 	if p.caps.Archive == nil {
 		return nil, missingCapabilityError("Archive")
@@ -213,7 +213,7 @@ func (p *Postgres) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	return Call(p.host, func() ([]string, error) { return p.caps.Archive.ArchiveInheritedWAL(ctx, from, history) })
 }
 
-// WALEndFromTail calls [postgres.WALTailReader.WALEndFromTail], and lets other activities run meanwhile.
+// WALEndFromTail calls [postgres.WALTailReader.WALEndFromTail].
 // It calls WALEnd if that capability is missing.
 func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	if p.caps.WALTail == nil {
@@ -222,7 +222,7 @@ func (p *Postgres) WALEndFromTail(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.caps.WALTail.WALEndFromTail(ctx) })
 }
 
-// Profile calls [feature.Profiler.Profile], and lets other activities run meanwhile.
+// Profile calls [feature.Profiler.Profile].
 func (p *Postgres) Profile(ctx context.Context) (feature.Profile, error) {
 	if p.features.Profile == nil {
 		return feature.Profile{}, missingCapabilityError("Profile")
@@ -230,7 +230,7 @@ func (p *Postgres) Profile(ctx context.Context) (feature.Profile, error) {
 	return Call(p.host, func() (feature.Profile, error) { return p.features.Profile.Profile(ctx) })
 }
 
-// ProbeSession calls [feature.SessionProber.ProbeSession], and lets other activities run meanwhile.
+// ProbeSession calls [feature.SessionProber.ProbeSession].
 func (p *Postgres) ProbeSession(ctx context.Context) (feature.SessionResult, error) {
 	if p.features.ProbeSessions == nil {
 		return feature.SessionResult{}, missingCapabilityError("ProbeSessions")
@@ -238,7 +238,7 @@ func (p *Postgres) ProbeSession(ctx context.Context) (feature.SessionResult, err
 	return Call(p.host, func() (feature.SessionResult, error) { return p.features.ProbeSessions.ProbeSession(ctx), nil })
 }
 
-// ReadWAL calls [postgres.WALTransferer.ReadWAL], and lets other activities run meanwhile.
+// ReadWAL calls [postgres.WALTransferer.ReadWAL].
 func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) ([]byte, error) {
 	if p.caps.TransferWAL == nil {
 		return nil, missingCapabilityError("TransferWAL")
@@ -246,7 +246,7 @@ func (p *Postgres) ReadWAL(ctx context.Context, from wal.Position, to wal.LSN) (
 	return Call(p.host, func() ([]byte, error) { return p.caps.TransferWAL.ReadWAL(ctx, from, to) })
 }
 
-// AppendWAL calls [postgres.WALTransferer.AppendWAL], and lets other activities run meanwhile.
+// AppendWAL calls [postgres.WALTransferer.AppendWAL].
 func (p *Postgres) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN, data []byte) error {
 	if p.caps.TransferWAL == nil {
 		return missingCapabilityError("TransferWAL")
@@ -254,7 +254,7 @@ func (p *Postgres) AppendWAL(ctx context.Context, from wal.Position, to wal.LSN,
 	return CallErr(p.host, func() error { return p.caps.TransferWAL.AppendWAL(ctx, from, to, data) })
 }
 
-// FlushedWALEnd calls [postgres.WALInspector.FlushedWALEnd], and lets other activities run meanwhile.
+// FlushedWALEnd calls [postgres.WALInspector.FlushedWALEnd].
 // It returns end.LSN if that capability is missing.
 func (p *Postgres) FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	if p.caps.InspectWAL == nil {
@@ -263,7 +263,7 @@ func (p *Postgres) FlushedWALEnd(ctx context.Context, end wal.Position) (wal.LSN
 	return Call(p.host, func() (wal.LSN, error) { return p.caps.InspectWAL.FlushedWALEnd(ctx, end) })
 }
 
-// CheckWALAvailable calls [postgres.WALInspector.CheckWALAvailable], and lets other activities run meanwhile.
+// CheckWALAvailable calls [postgres.WALInspector.CheckWALAvailable].
 func (p *Postgres) CheckWALAvailable(ctx context.Context, from postgres.Source, at wal.Position) error {
 	if p.caps.InspectWAL == nil {
 		return missingCapabilityError("InspectWAL")
@@ -271,7 +271,7 @@ func (p *Postgres) CheckWALAvailable(ctx context.Context, from postgres.Source, 
 	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWALAvailable(ctx, from, at) })
 }
 
-// ExpediteShutdown calls [postgres.ShutdownExpediter.ExpediteShutdown], and lets other activities run meanwhile.
+// ExpediteShutdown calls [postgres.ShutdownExpediter.ExpediteShutdown].
 // It does nothing if that capability is missing.
 func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownPlan) (lingering []string) {
 	if p.caps.Shutdown == nil {
@@ -284,7 +284,7 @@ func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.ShutdownP
 // CanAwaitExit reports whether the controller has the WatchExits capability.
 func (p *Postgres) CanAwaitExit() bool { return p.caps.WatchExits != nil }
 
-// AwaitExit calls [postgres.ExitWatcher.AwaitExit], and lets other activities run meanwhile.
+// AwaitExit calls [postgres.ExitWatcher.AwaitExit].
 func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 	if p.caps.WatchExits == nil {
 		return missingCapabilityError("WatchExits")
@@ -295,7 +295,7 @@ func (p *Postgres) AwaitExit(ctx context.Context, seen postgres.Status) error {
 // CanSetStandbySignal reports whether the controller has the StandbySignal capability.
 func (p *Postgres) CanSetStandbySignal() bool { return p.caps.StandbySignal != nil }
 
-// SetStandbySignal calls [postgres.StandbySignaler.SetStandbySignal], and lets other activities run meanwhile.
+// SetStandbySignal calls [postgres.StandbySignaler.SetStandbySignal].
 func (p *Postgres) SetStandbySignal(ctx context.Context, present bool) error {
 	if p.caps.StandbySignal == nil {
 		return missingCapabilityError("StandbySignal")
@@ -303,7 +303,7 @@ func (p *Postgres) SetStandbySignal(ctx context.Context, present bool) error {
 	return CallErr(p.host, func() error { return p.caps.StandbySignal.SetStandbySignal(ctx, present) })
 }
 
-// HotPages calls [feature.Prewarmer.HotPages], and lets other activities run meanwhile.
+// HotPages calls [feature.Prewarmer.HotPages].
 func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
 	if p.features.Prewarm == nil {
 		return nil, missingCapabilityError("Prewarm")
@@ -311,7 +311,7 @@ func (p *Postgres) HotPages(ctx context.Context) ([]byte, error) {
 	return Call(p.host, func() ([]byte, error) { return p.features.Prewarm.HotPages(ctx) })
 }
 
-// LoadPages calls [feature.Prewarmer.LoadPages], and lets other activities run meanwhile.
+// LoadPages calls [feature.Prewarmer.LoadPages].
 func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options feature.LoadOptions) (postgres.Warmth, error) {
 	if p.features.Prewarm == nil {
 		return postgres.Warmth{}, missingCapabilityError("Prewarm")
@@ -319,7 +319,7 @@ func (p *Postgres) LoadPages(ctx context.Context, hotPages []byte, options featu
 	return Call(p.host, func() (postgres.Warmth, error) { return p.features.Prewarm.LoadPages(ctx, hotPages, options) })
 }
 
-// CleanUpPrewarm calls [feature.Prewarmer.CleanUpPrewarm], and lets other activities run meanwhile.
+// CleanUpPrewarm calls [feature.Prewarmer.CleanUpPrewarm].
 // It does nothing if that capability is missing.
 func (p *Postgres) CleanUpPrewarm(ctx context.Context) error {
 	if p.features.Prewarm == nil {
