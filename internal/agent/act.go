@@ -9,13 +9,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/planned"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // executeDecision carries out a decision. Its actions run in order until one fails. It returns a description of the
@@ -188,7 +188,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.SendWAL:
 		n.walTransfer.beginSend(ctx, v, a)
 	case policy.Rewind:
-		return n.beginRewind(ctx, a, v.Server.Branch.End)
+		return n.beginRewind(ctx, a, v.Server.Branch)
 	case policy.StartPrimary:
 		n.beginStartPrimary(ctx, v.Server.Crash)
 	case policy.StartReplica:
@@ -242,7 +242,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	return nil
 }
 
-func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Position) error {
+func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, local ancestry.Branch) error {
 	src, err := n.config.SourceFor(a.Member)
 	if err != nil {
 		return err
@@ -250,7 +250,7 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 	src.MaxBackupSize = a.MaxBackupSize
 	metadata, _ := n.lease.Metadata()
 	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, t *task) error {
-		return n.rewind(ctx, t, src, a, end, metadata)
+		return n.rewind(ctx, t, src, a.Fork, local, metadata)
 	})
 	return nil
 }

@@ -3,8 +3,10 @@ package agent
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/core/ancestry"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -13,11 +15,24 @@ import (
 )
 
 // rewind preserves the WAL that would be lost and then runs pg_rewind, or the base backup that takes its place.
-func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a policy.Rewind, end wal.Position,
+func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork wal.Position, local ancestry.Branch,
 	metadata cluster.LeaseMetadata) error {
 	defer n.postgres.Lock()()
+	end := local.End
+	if src.Remote {
+		relation, at, err := n.compareWithRemoteCluster(ctx, src, local)
+		switch {
+		case err != nil:
+			return err
+		case relation == ancestry.RelationDiverged:
+			fork = at
+		case relation != ancestry.RelationBehind:
+			return fmt.Errorf("%w: this node and the remote cluster were promoted or restored independently, so their timeline IDs "+
+				"cannot be compared", postgres.ErrRewindImpossible)
+		}
+	}
 	n.tracer.StartPhase(api.StepPreserveWAL)
-	loss, err := n.postgres.PreserveDivergedWAL(ctx, a.Fork, end)
+	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
 	}
@@ -47,6 +62,28 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, a polic
 		return n.lineage.RecordDataReplaced(src.Remote)
 	})
 }
+
+// compareWithRemoteCluster compares the local WAL with that of the remote server from which it is about to be rewound.
+//
+// Safety (invariant I11): a member of a standby cluster decides on the standby leader's history, but is rewound from the remote
+// primary. That server may have used a local timeline ID again in a promotion that the standby leader has not received yet.
+func (n *Node) compareWithRemoteCluster(ctx context.Context, src postgres.Source,
+	local ancestry.Branch) (ancestry.Relation, wal.Position, error) {
+	ctx, cancel := n.host.WithTimeout(ctx, remoteHistoryTimeout)
+	defer cancel()
+	remote, err := n.postgres.Identify(ctx, src)
+	if err != nil {
+		return ancestry.RelationUnknown, wal.Position{}, fmt.Errorf("request the timeline history of the remote cluster: %w", err)
+	}
+	if remote.ConflictingTimeline != 0 {
+		return ancestry.RelationOtherPromotion, wal.Position{}, nil
+	}
+	relation, fork := ancestry.Compare(local,
+		ancestry.Branch{History: remote.History, End: remote.Position, Promotions: ancestry.PromotionsIn(remote.History)})
+	return relation, fork, nil
+}
+
+const remoteHistoryTimeout = 30 * time.Second
 
 func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {
 	defer n.postgres.Lock()()
