@@ -166,9 +166,10 @@ func wasPromotedByForce(v View) bool {
 }
 
 // isLastPromotedHolder reports whether this node is the last holder of the lease, made the cluster's latest promotion, and
-// has its WAL on the timeline of that promotion.
+// has its WAL on the timeline of that promotion. A later promotion that was only announced has acknowledged no commit, and does
+// not count.
 func isLastPromotedHolder(v View) bool {
-	own, last := v.Server.Branch, v.Lease.Metadata.Promotion
+	own, last := v.Server.Branch, metadataWithoutAbortedPromotions(v).Promotion
 	if v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
 	}
