@@ -528,6 +528,8 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 
 	// n decided before its rollback. It must release the lease again, which checkDurability verifies.
 	justRolledBack := n.walLostAt != 0 && w.now-n.walLostAt < time.Second
+	// The recorded end belongs to a second version of the timeline, which the last leader may not continue (I22).
+	lastRanRolledBack := w.currentBreach() == BreachRunningRollback && last.walLostAt > w.oracle.holderByEpoch[old.Epoch].since
 	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
 	newest := c.History.Timeline()
 	acquiredSince := w.oracle.acquisitionOrder[acquisition{last, old.Epoch}] < w.oracle.acquisitionCount-1
@@ -542,7 +544,7 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 
 	switch {
 	case w.recordExemptionIf(exemptForcedFailover, c.Failover.Candidate == n.name && c.Failover.Leader == ""):
-	case w.recordExemptionIf(exemptRolledBack, justRolledBack || lastLacksWAL && last.walLostAt != 0):
+	case w.recordExemptionIf(exemptRolledBack, justRolledBack || lastRanRolledBack || lastLacksWAL && last.walLostAt != 0):
 	case w.recordExemptionIf(exemptReleaseOutdated, superseded):
 	case w.recordExemptionIf(exemptLastLeaderUnavailable, unavailable):
 	default:
