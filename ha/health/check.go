@@ -34,7 +34,7 @@ type CheckResult struct {
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
-	Sites []SiteOverview `json:"sites,omitempty"`
+	Sites []SiteLossSummary `json:"sites,omitempty"`
 	// Proxies lists the proxies that are connected to a member that responded, sorted by name.
 	Proxies []Proxy `json:"proxies,omitempty"`
 	// Backups is nil unless backups are known to be enabled.
@@ -256,8 +256,8 @@ func replaceControlChars(text string) string {
 	}, text)
 }
 
-// SiteOverview describes what would happen if all members of a site failed now.
-type SiteOverview struct {
+// SiteLossSummary describes what would happen if all members of a site failed now.
+type SiteLossSummary struct {
 	Name           string `json:"name"`
 	IfLost         string `json:"if_lost"`
 	CommitsSurvive bool   `json:"commits_survive"`  // every acknowledged commit exists outside the site

@@ -35,7 +35,7 @@ func ValidateLeaderChange(kind LeaderChangeKind, f cluster.Failover, paused bool
 	if scheduled && f.ScheduledAt.Before(now) {
 		return &api.Refusal{Text: "Cannot schedule switchover in the past", Err: api.ErrInvalid}
 	}
-	return ValidateCandidate(f, paused)
+	return ValidateCandidateField(f, paused)
 }
 
 // ValidateRequiredFields is the part of [ValidateLeaderChange] that Patroni runs before it parses the schedule. It
@@ -57,9 +57,9 @@ func ValidateRequiredFields(kind LeaderChangeKind, f cluster.Failover, scheduled
 	return &api.Refusal{Text: why, Err: api.ErrInvalid}
 }
 
-// ValidateCandidate checks that f names a candidate if the cluster is paused, and that the candidate is not the leader. It is the
+// ValidateCandidateField checks that f names a candidate if the cluster is paused, and that the candidate is not the leader. It is the
 // part of [ValidateLeaderChange] that Patroni runs after it has parsed the schedule.
-func ValidateCandidate(f cluster.Failover, paused bool) error {
+func ValidateCandidateField(f cluster.Failover, paused bool) error {
 	switch {
 	case paused && f.Candidate == "":
 		return &api.Refusal{Text: "Switchover is possible only to a specific candidate in a paused state", Err: api.ErrInvalid}

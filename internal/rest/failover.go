@@ -86,7 +86,7 @@ func parseFailover(m map[string]any, paused bool, kind ops.LeaderChangeKind, now
 			return f, rejection
 		}
 	}
-	if err := ops.ValidateCandidate(f, paused); err != nil {
+	if err := ops.ValidateCandidateField(f, paused); err != nil {
 		return f, failoverErrorResponse(err)
 	}
 	return f, rejectMisspelledField(m, fieldNames[switchoverBody]()...)

@@ -149,7 +149,7 @@ var (
 	ErrNotHeld          = errors.New("this node does not hold the lease")
 	ErrMayNotAcquire    = errors.New("the lease cannot be acquired")
 	ErrForeignLeaderKey = errors.New("another member holds the leader key")
-	ErrEpochNotClosed   = errors.New("the epoch is still open")
+	ErrEpochNotClosed   = errors.New("cannot release the lease: the guard has not confirmed that the primary has stopped")
 	ErrNotConfirmed     = errors.New("the synchronous standbys have not confirmed the restored lease record")
 	ErrNotObserved      = errors.New("the DCS has not been read yet")
 )

@@ -7,10 +7,10 @@ import (
 )
 
 // checkSites reports the sites whose loss the cluster does not survive, and returns the forecast for each site.
-func (e *evaluation) checkSites() (sites []health.SiteOverview) {
+func (e *evaluation) checkSites() (sites []health.SiteLossSummary) {
 	config := e.clusterState.Config
 	for _, f := range forecast.ForecastEachSite(e.Snapshot, e.statuses()) {
-		site := forecast.SiteOverview(f, e.clusterState.Leader.Name)
+		site := forecast.SiteLossSummary(f, e.clusterState.Leader.Name)
 		sites = append(sites, site)
 		if !f.CommitsSurvive {
 			e.addFinding(problemcode.SiteLossLosesCommits, "",

@@ -97,7 +97,7 @@ func (s *clusterView) buildOverview(scope string, history History, now time.Time
 	if !s.dcsDown {
 		o.Survival = DescribeFaultTolerance(s.snap, s.statuses)
 		for _, f := range ForecastEachSite(s.snap, s.statuses) {
-			o.Sites = append(o.Sites, SiteOverview(f, o.Leader))
+			o.Sites = append(o.Sites, SiteLossSummary(f, o.Leader))
 		}
 	}
 	if o.Leader != "" && s.leaderLossForecast.Leader != "" {

@@ -151,8 +151,8 @@ func describeSiteLoss(f health.SiteForecast, leader string) string {
 	return text
 }
 
-// SiteOverview returns the forecast for a single site as part of a cluster overview.
-func SiteOverview(f health.SiteForecast, leader string) health.SiteOverview {
-	return health.SiteOverview{Name: f.Sites[0], IfLost: describeSiteLoss(f, leader), CommitsSurvive: f.CommitsSurvive,
+// SiteLossSummary returns the forecast for a single site as part of a cluster overview.
+func SiteLossSummary(f health.SiteForecast, leader string) health.SiteLossSummary {
+	return health.SiteLossSummary{Name: f.Sites[0], IfLost: describeSiteLoss(f, leader), CommitsSurvive: f.CommitsSurvive,
 		Writes: f.Writes, Advice: f.Advice()}
 }

@@ -42,7 +42,7 @@ type Overview struct {
 	// Survival says whose loss the cluster survives. It is empty unless the DCS is embedded and the cluster has a leader.
 	Survival string `json:"survival,omitempty"`
 	// Sites describes the loss of each site. It is empty unless the cluster has a leader and spans at least two sites.
-	Sites []health.SiteOverview `json:"sites,omitempty"`
+	Sites []health.SiteLossSummary `json:"sites,omitempty"`
 
 	Members []MemberOverview `json:"members"`
 

@@ -114,7 +114,7 @@ func findMissingModules(ctx context.Context, connect pgsql.Connector, inv server
 // checkBackRest creates a scratch stanza for the new cluster of a dry run, if pgBackRest is the archiver. A release that
 // predates the new version could neither archive its WAL nor back it up.
 func (u *Upgrader) checkBackRest(ctx context.Context, l layout, archiveCommand string) (blockers []string) {
-	command := backRestCommand(archiveCommand)
+	command := bareBackRestCommand(archiveCommand)
 	if command == nil {
 		return nil
 	}

@@ -108,9 +108,9 @@ func isStatementError(err error) bool {
 // managedBackRestScript is the name of the script through which a cluster with backups archives; see package pgbackrest.
 const managedBackRestScript = "pgregent-pgbackrest.sh"
 
-// backRestCommand returns the command that runs the same pgBackRest program as archiveCommand, with none of its options. It
+// bareBackRestCommand returns the command that runs the same pgBackRest program as archiveCommand, with none of its options. It
 // returns nil if archiveCommand does not use pgBackRest.
-func backRestCommand(archiveCommand string) []string {
+func bareBackRestCommand(archiveCommand string) []string {
 	words, _ := cmdline.Split(archivefilter.UnwrapCommand(archiveCommand))
 	if len(words) > 1 && filepath.Base(words[1]) == managedBackRestScript {
 		return []string{words[0], strings.ReplaceAll(words[1], "%%", "%"), "bare"}

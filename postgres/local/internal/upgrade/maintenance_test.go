@@ -28,6 +28,6 @@ func TestBackRestCommand(t *testing.T) {
 		"/bin/sh '/a b/pgregent-pgbackrest.sh' push '/data' %p": {"/bin/sh", "/a b/pgregent-pgbackrest.sh", "bare"},
 		"cp %p /archive/%f": nil,
 	} {
-		require.Equal(t, want, backRestCommand(archivefilter.WrapArchiveCommand(command)))
+		require.Equal(t, want, bareBackRestCommand(archivefilter.WrapArchiveCommand(command)))
 	}
 }
