@@ -213,8 +213,10 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 		return
 	}
 	e := events.Event{Reason: eventlog.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
+	// A demotion that reaches the server only when a fence is due has not ended its writes.
+	fenceCameFirst := r.stopCause != nil && r.stopCause.Planned && m.Lease.Open && m.wasFenceDue(c.latestAt)
 	switch {
-	case r.stopCause != nil && (c.stopWasRequested || c.stopWasDelayed):
+	case r.stopCause != nil && (c.stopWasRequested || c.stopWasDelayed) && !fenceCameFirst:
 		e = *r.stopCause
 	case !m.Lease.Open || m.wasFenceDue(c.latestAt):
 		e = events.Event{Reason: string(policy.ReasonDeadline),

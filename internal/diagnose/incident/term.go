@@ -167,7 +167,7 @@ func (h *history) addFollowedTerms(terms []term) []term {
 // explains reports whether t is the term in which the Follows event e shows that its leader was the primary by the time seen.
 func (t term) explains(e *events.Event, seen time.Time) bool {
 	// An epoch has several terms if the server was restarted, or was promoted again after a crash.
-	beganLater := t.startEvent != nil && t.startEvent.Reason == string(policy.ReasonRestarting) && t.from.After(seen)
+	beganLater := t.startEvent != nil && t.startEvent.Reason == string(policy.ReasonRestarting) && t.startEvent.Since.After(seen)
 	endedEarlier := t.endEvent != nil && t.endEvent.At.Before(e.At) && t.timeline != 0 && t.timeline < e.Timeline
 	return t.includes(e.Other, e.Epoch, e.Timeline) && !beganLater && !endedEarlier
 }
