@@ -298,8 +298,10 @@ func (p *writeHistory) checkLoss(o incident.Outage, before, after *writableInter
 			lost++
 		}
 	}
-	all := !slices.ContainsFunc(p.intervals, func(s writableInterval) bool { // it may have been restarted in between
-		return s.n == before.n && s.from >= before.from && s.from < after.from && s.lastWALTip != nil &&
+	all := !slices.ContainsFunc(p.intervals, func(s writableInterval) bool {
+		// It may have been restarted in between. A restart in its epoch can also end after it has been replaced.
+		isLateRestart := s.epoch != 0 && s.epoch == before.epoch && s.n != after.n
+		return s.n == before.n && s.from >= before.from && (s.from < after.from || isLateRestart) && s.lastWALTip != nil &&
 			!after.firstWALTip.contains(s.lastWALTip)
 	})
 	switch {
