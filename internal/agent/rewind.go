@@ -65,8 +65,9 @@ func (n *Node) rewind(ctx context.Context, t *task, src postgres.Source, fork wa
 
 // compareWithRemoteCluster compares the local WAL with that of the remote server from which it is about to be rewound.
 //
-// Safety (invariant I11): a member of a standby cluster decides on the standby leader's history, but is rewound from the remote
-// primary. That server may have used a local timeline ID again in a promotion that the standby leader has not received yet.
+// Safety (invariant I11): in a standby cluster, a member finds that it has diverged by comparing its history with the standby
+// leader's, but pg_rewind copies from the remote primary. That server may have a different timeline under an ID that this
+// member also has, which pg_rewind cannot detect.
 func (n *Node) compareWithRemoteCluster(ctx context.Context, src postgres.Source,
 	local ancestry.Branch) (ancestry.Relation, wal.Position, error) {
 	ctx, cancel := n.host.WithTimeout(ctx, remoteHistoryTimeout)
@@ -83,6 +84,7 @@ func (n *Node) compareWithRemoteCluster(ctx context.Context, src postgres.Source
 	return relation, fork, nil
 }
 
+// remoteHistoryTimeout limits the request for the remote server's history. After it, the rewind fails with the data unchanged.
 const remoteHistoryTimeout = 30 * time.Second
 
 func (n *Node) measureWALEnd(ctx context.Context, a policy.FindWALEnd) error {

@@ -213,7 +213,8 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 		return
 	}
 	e := events.Event{Reason: eventlog.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
-	// A demotion that reaches the server only when a fence is due has not ended its writes.
+	// If the lease was about to expire when a planned shutdown was requested, the guard was already stopping the server. The
+	// cause is then the fence, and not the planned shutdown.
 	fenceCameFirst := r.stopCause != nil && r.stopCause.Planned && m.Lease.Open && m.wasFenceDue(c.latestAt)
 	switch {
 	case r.stopCause != nil && (c.stopWasRequested || c.stopWasDelayed) && !fenceCameFirst:

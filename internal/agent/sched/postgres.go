@@ -11,7 +11,7 @@ import (
 )
 
 // Postgres adapts a postgres.Controller to a Host: while one of its methods blocks, the node's other activities,
-// such as the HA loop, can run. It does not embed the controller, because a promoted method would block them all.
+// such as the HA loop, can run. It does not embed the controller, because a method without a wrapper would block them all.
 //
 // It has the methods of the core and of all capabilities. Unless documented otherwise, a method whose capability is
 // missing returns an error that names the capability and wraps errors.ErrUnsupported.

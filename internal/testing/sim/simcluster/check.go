@@ -528,7 +528,8 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 
 	// n decided before its rollback. It must release the lease again, which checkDurability verifies.
 	justRolledBack := n.walLostAt != 0 && w.now-n.walLostAt < time.Second
-	// The recorded end belongs to a second version of the timeline, which the last leader may not continue (I22).
+	// The last leader was rolled back to a snapshot while it ran, and then wrote different WAL at the same positions. It may
+	// not resume (I22), so other members need not wait for that WAL.
 	lastRanRolledBack := w.currentBreach() == BreachRunningRollback && last.walLostAt > w.oracle.holderByEpoch[old.Epoch].since
 	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
 	newest := c.History.Timeline()

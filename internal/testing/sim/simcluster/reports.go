@@ -299,7 +299,8 @@ func (p *writeHistory) checkLoss(o incident.Outage, before, after *writableInter
 		}
 	}
 	all := !slices.ContainsFunc(p.intervals, func(s writableInterval) bool {
-		// It may have been restarted in between. A restart in its epoch can also end after it has been replaced.
+		// The old primary may have been restarted during the outage. Its crash recovery writes WAL, and can finish after
+		// another member has taken over.
 		isLateRestart := s.epoch != 0 && s.epoch == before.epoch && s.n != after.n
 		return s.n == before.n && s.from >= before.from && (s.from < after.from || isLateRestart) && s.lastWALTip != nil &&
 			!after.firstWALTip.contains(s.lastWALTip)
