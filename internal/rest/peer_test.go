@@ -21,3 +21,8 @@ func TestPeerEligibility(t *testing.T) {
 	require.False(t, cannot.PolicyPeer(member).Ineligible)
 	require.True(t, api.PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.PolicyPeer(cluster.Member{Name: "p"}).Ineligible)
 }
+
+func TestPatroniPeerReportsStreaming(t *testing.T) {
+	standby := api.PollResult{Member: "p", Status: Status{ReplicationState: cluster.ReplicationStreaming}}
+	require.True(t, standby.PolicyPeer(cluster.Member{Name: "p"}).Streaming)
+}

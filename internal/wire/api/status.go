@@ -210,6 +210,7 @@ func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 		return p
 	}
 	p.Reachable, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition
+	p.Streaming = s.ReplicationState == cluster.ReplicationStreaming
 	p.End.Timeline, p.End.LSN = s.Timeline, max(s.Received, s.Replayed)
 	if !s.InRecovery {
 		p.End.LSN = max(p.End.LSN, s.Location)
@@ -248,7 +249,6 @@ func (a PollResult) PolicyPeer(m cluster.Member) policy.Peer {
 	p.Restored = g.Reason == string(policy.ReasonRestored)
 	p.HoldsLease = g.LeaseLeft > 0
 	p.MayBeReplacement = g.Failsafe != nil && !g.Failsafe.CanVote()
-	p.Streaming = s.ReplicationState == cluster.ReplicationStreaming
 	p.Granting = g.Failsafe != nil && g.Failsafe.GrantedTo != ""
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End

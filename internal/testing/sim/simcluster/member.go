@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/postgres"
@@ -409,6 +410,9 @@ func (n *Node) peerStatus() rest.Status {
 			s.Role, s.Location = "primary", n.disk.walTip.lsn
 		} else {
 			s.Received, s.Replayed = n.disk.walTip.lsn, n.disk.walTip.lsn
+		}
+		if n.pg.streaming {
+			s.ReplicationState = cluster.ReplicationStreaming
 		}
 	}
 	return s
