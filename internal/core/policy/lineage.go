@@ -280,9 +280,10 @@ func whyContradictsLineage(v View, meta cluster.LeaseMetadata, h wal.History, en
 		}
 	}
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
-	// superseded by another lineage, unless the record has forgotten it.
+	// superseded by another lineage, unless the record has forgotten it. One that precedes a listed promotion in the same history
+	// was not superseded: the promoted server has replayed it after the announcement.
 	for _, m := range local {
-		superseded := len(lineage) > 0 && m.Timeline > lineage[0].Timeline && !v.Lease.hasForgotten(m)
+		superseded := len(lineage) > 0 && m.Timeline > max(lineage[0].Timeline, confirmed) && !v.Lease.hasForgotten(m)
 		if meta.StandbyLeader { // The remote cluster announces nothing here.
 			superseded = slices.Contains(meta.Discarded, m.ID)
 		}
