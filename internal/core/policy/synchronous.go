@@ -169,7 +169,8 @@ func wasPromotedByForce(v View) bool {
 // has its WAL on the timeline of that promotion. A later promotion that was only announced has acknowledged no commit, and does
 // not count.
 func isLastPromotedHolder(v View) bool {
-	own, last := v.Server.Branch, metadataWithoutAbortedPromotions(v).Promotion
+	v.Lease.Metadata = metadataWithoutAbortedPromotions(v) // A Patroni leader may have used the announced timeline ID.
+	own, last := v.Server.Branch, v.Lease.Metadata.Promotion
 	if v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
 	}

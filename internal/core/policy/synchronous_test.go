@@ -214,3 +214,29 @@ func TestLastLeaderIgnoresReplacedTimeline(t *testing.T) {
 	replaying = true
 	require.Equal(t, policy.ReasonNotEligible, elect("c", "6-a/s", true), "a may have WAL of a later timeline")
 }
+
+// The last holder c has announced timeline 3 in vain. It is exempt from the limit on lag, unless a Patroni member has created that
+// timeline since.
+func TestAbortedPromotionDoesNotHidePatroniLeader(t *testing.T) {
+	first := cluster.HistoryEntry{Timeline: 1, LSN: 0x3000000, NewLeader: "c"}
+	ours := cluster.Promotion{ID: "7-c/s", Timeline: 2, LSN: first.LSN}
+	aborted := cluster.Promotion{ID: "8-c/s", Timeline: 3, LSN: 0x3000100}
+	elect := func(history ...cluster.HistoryEntry) policy.Reason {
+		v := policy.View{
+			Self:  policy.Self{Name: "c", Session: "s"},
+			Store: policy.DCSState{Known: true},
+			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}, Status: cluster.LeaderStatus{Optime: 0x9000000},
+				History: cluster.History{Key: cluster.Key{Present: true}, Lines: history}},
+			Lease: policy.Lease{Present: true, Held: true, Holder: "c", Acquirable: true, TTL: 10 * time.Second,
+				VersionAge: time.Minute, Metadata: cluster.LeaseMetadata{Promotion: aborted, Promotions: []cluster.Promotion{ours}}},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
+				Role: policy.RoleReplica, StartedAs: policy.RoleReplica, Disconnected: true,
+				Branch: ancestry.Branch{End: wal.Position{Timeline: 2, LSN: aborted.LSN}, Promotions: []cluster.Promotion{ours},
+					History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: first.LSN}}}}},
+		}
+		return policy.Decide(v, policy.Config{Dynamic: dynconfig.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
+			MaximumLagOnFailover: 1 << 20}}).Reason
+	}
+	require.Equal(t, policy.ReasonAcquiring, elect(first))
+	require.Equal(t, policy.ReasonNotEligible, elect(first, cluster.HistoryEntry{Timeline: 2, LSN: aborted.LSN, NewLeader: "p"}))
+}
