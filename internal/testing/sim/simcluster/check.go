@@ -528,9 +528,10 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 
 	// n decided before its rollback. It must release the lease again, which checkDurability verifies.
 	justRolledBack := n.walLostAt != 0 && w.now-n.walLostAt < time.Second
-	// The last leader was rolled back to a snapshot while it ran, and then wrote different WAL at the same positions. It may
-	// not resume (I22), so other members need not wait for that WAL.
-	lastRanRolledBack := w.currentBreach() == BreachRunningRollback && last.walLostAt > w.oracle.holderByEpoch[old.Epoch].since
+	// The last leader was rolled back to a snapshot while it ran, and then wrote different WAL at the same positions. Other members
+	// need not wait for that WAL if they have the original, or if the leader has noticed and will not resume.
+	lastRanRolledBack := w.currentBreach() == BreachRunningRollback && last.walLostAt > w.oracle.holderByEpoch[old.Epoch].since &&
+		(lastTip != nil && !lastTip.contains(n.disk.walTip) || last.reportsRollback())
 	// The release was restored from a backup of the DCS, or a Patroni member has been promoted since.
 	newest := c.History.Timeline()
 	acquiredSince := w.oracle.acquisitionOrder[acquisition{last, old.Epoch}] < w.oracle.acquisitionCount-1
@@ -538,7 +539,8 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 	superseded := acquiredSince || copiedFromPatroni ||
 		newest > end.Timeline && n.disk.walTip.position().Timeline == newest && !c.Config.StandbyCluster ||
 		lastLacksWAL && lastTip != nil && lastTip.position().Timeline > end.Timeline
-	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed
+	cannotAct := last.agent == nil || last.agent.isFrozen() || !last.canReachDCS() || last.agent.store.lastReadFailed ||
+		last.agent.store.readsResumedAt > s.simTime-maxResponseAge
 	serverHangs := last.pg.state != pgStopped && last.pg.postmaster.isFrozen()
 	unavailable := !hasKey || key.Role == cluster.RoleUninitialized || slices.Contains(s.noFailover, last.name) ||
 		overdue && (cannotAct || serverHangs || last.agent.hasFailedDisk())
@@ -554,11 +556,22 @@ func (w *World) checkHandover(s *inFlightLeaseStep, before dcs.Snapshot, old lea
 	}
 }
 
+// maxResponseAge is the age of the oldest response of another member on which an election relies.
+const maxResponseAge = 2 * time.Second
+
+// reportsRollback reports whether the node's agent tells other members that its data has been rolled back.
+func (n *Node) reportsRollback() bool {
+	if n.agent == nil {
+		return false
+	}
+	status := n.peerStatus().Pgregent
+	return status != nil && status.RolledBack
+}
+
 // membersTaggedNoFailover returns the members that have the tag nofailover for a candidate that decides now: in their
 // configuration, or in a response that is recent enough for an election. Tags are not part of the lease record, so an
 // acquisition cannot be conditional on them.
 func (w *World) membersTaggedNoFailover(responses []policy.Peer) (names []string) {
-	const maxResponseAge = 2 * time.Second
 	for _, n := range w.nodes {
 		if n.tags.NoFailover() {
 			names = append(names, n.name)

@@ -178,6 +178,7 @@ type storeClient struct {
 	lastRenewalSentAt   time.Duration // when the last session request was sent, on the node's clock
 	sawStandbyClusterAt time.Duration // when a read last returned the configuration of a standby cluster
 	lastReadFailed      bool          // the last read failed
+	readsResumedAt      time.Duration // when a read last succeeded after a failure; 0: never
 	readCount           int
 	leaseObservation    leaseObservation // for the invariant checks
 	cachedState         storeState       // the newest state seen in watch events and responses
@@ -258,6 +259,9 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 		return dcsReply{stateAfter: s.dcs.currentState(),
 			snap: s.dcs.snapshot()}
 	})
+	if s.lastReadFailed && r.err == nil {
+		s.readsResumedAt = s.a.w.now
+	}
 	if s.lastReadFailed = r.err != nil; !s.lastReadFailed {
 		s.updateCache(r.stateAfter)
 		s.readCount++
