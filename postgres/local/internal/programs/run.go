@@ -207,8 +207,9 @@ func userScriptEnv(environ []string) []string {
 	})
 }
 
-// LastLines joins the last n non-empty lines into one.
+// LastLines joins the last n non-empty lines into one. The indented hints that libpq appends to a message do not count as lines.
 func LastLines(text string, n int) string {
+	text = strings.ReplaceAll(text, "\n\t", " ")
 	lines := slices.DeleteFunc(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }),
 		func(line string) bool { return strings.TrimSpace(line) == "" })
 	return strings.Join(lines[max(0, len(lines)-n):], "; ")

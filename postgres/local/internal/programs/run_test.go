@@ -4,6 +4,7 @@ package programs
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -22,5 +23,13 @@ func TestEnvironment(t *testing.T) {
 	if got, want := toolEnv(in, true), []string{"PATH=/bin", "LANG=de_DE", "LC_TIME=C", "HOME=/h"}; !slices.Equal(got,
 		want) {
 		t.Errorf("tool with locale: %q, want %q", got, want)
+	}
+}
+
+// When its WAL streamer times out, pg_basebackup may report its own connection as closed. The error must keep the first message.
+func TestLastLinesKeepsCauseBeforeContinuationLines(t *testing.T) {
+	stderr := "waiting for checkpoint\nerror: Connection timed out\nerror: connection closed\n\tfirst hint\n\tsecond hint\nremoving\n"
+	if got := LastLines(stderr, 3); !strings.HasPrefix(got, "error: Connection timed out; ") {
+		t.Errorf("got %q", got)
 	}
 }
