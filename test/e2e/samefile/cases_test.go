@@ -222,11 +222,13 @@ postgresql: {basebackup: [checkpoint: fast]}
 			{marker: "zz_1", stored: `{"slots": {"typed": {"type": "physical"}, "empty": {}, "null": null, "zero": 0,
 				"changes": {"type": "logical", "database": "postgres", "plugin": "test_decoding"},
 				"incomplete": {"type": "logical"}, "With-Dash": {"type": "physical"}, "zz_1": {"type": "physical"}}}`},
-			{marker: "zz_2", sql: []string{"SELECT pg_create_physical_replication_slot('kept_by_name')",
-				"SELECT pg_create_logical_replication_slot('kept_by_plugin', 'test_decoding')"},
+			{marker: "zz_2",
 				config: `{"ignore_slots": [{"name": "kept_by_name", "type": "physical"}, {"plugin": "test_decoding", "database": "postgres"}],
 				"member_slots_ttl": "10min", "slots": {"typed": null, "empty": null, "zz_2": {"type": "physical"}}}`},
-			{marker: "zz_3", config: `{"member_slots_ttl": 0, "slots": {"changes": null, "zz_3": {}}}`},
+			// Patroni would drop these slots in any cycle before it has read ignore_slots.
+			{marker: "zz_3", sql: []string{"SELECT pg_create_physical_replication_slot('kept_by_name')",
+				"SELECT pg_create_logical_replication_slot('kept_by_plugin', 'test_decoding')"}, config: `{"slots": {"zz_3": {}}}`},
+			{marker: "zz_4", config: `{"member_slots_ttl": 0, "slots": {"changes": null, "zz_4": {}}}`},
 		}},
 
 		{name: "failover slots", pg: "18", file: `
