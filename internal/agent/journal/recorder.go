@@ -172,6 +172,9 @@ func (r *recorder) recordWritesStarted(m CycleSnapshot, c writeTransition) {
 	e.At = m.wallTimeOf(c.latestAt)
 	if e.Since = m.wallTimeOf(c.earliestAt); c.earliestAt == 0 {
 		e.Since = m.previousHeartbeatAt
+		if e.At.Before(e.Since) { // The clocks have drifted apart, or been set. This event still follows those of the previous run.
+			e.At = e.Since
+		}
 		if m.previousHeartbeatAt.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
 			if e.Since = m.PostmasterStart; e.Timeline <= 1 {
 				// A server on timeline 1 was never promoted, so it has accepted writes since its start.
