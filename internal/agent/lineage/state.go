@@ -25,7 +25,8 @@ type persistentState struct {
 	// cleared by a clone, a rewind, another member's promotion or another system identifier, which show that the data was
 	// replaced or is in use.
 	BootstrapIncomplete bool `json:"bootstrap_incomplete,omitempty"`
-	// InitialTimeline is the timeline on which this node created the cluster.
+	// InitialTimeline is the latest timeline that this node has written without a promotion of its own: the one on which it
+	// created or upgraded the cluster, or took over a running primary.
 	InitialTimeline wal.Timeline `json:"initial_timeline,omitempty"`
 	// RestoredFromBackup reports whether the data was restored from a backup and has been neither the leader nor its
 	// replica since.
@@ -118,6 +119,7 @@ func (s *persistentState) ResetIfSystemIDChanged(systemID string) bool {
 		return false
 	}
 	s.SystemID, s.BootstrapIncomplete, s.DataFromRemoteCluster = systemID, false, false
+	s.InitialTimeline = 0
 	s.AheadOfPrimaryTimeline = 0
 	s.OverwrittenTimeline = 0
 	s.Superseded = false

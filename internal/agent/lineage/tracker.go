@@ -127,6 +127,9 @@ func (p *Tracker) MarkRestartDue() error {
 // has written on it, whatever the sync key says: this node may not have updated the key as the leader.
 func (p *Tracker) CreatedCurrentTimeline() bool {
 	b := p.LocalBranch()
+	if p.InitialTimeline != 0 && p.InitialTimeline == b.End.Timeline {
+		return true // No promotion in the history names the creator of this timeline.
+	}
 	return slices.ContainsFunc(b.Promotions, func(promotion cluster.Promotion) bool {
 		return promotion.Timeline == b.End.Timeline && promotion.Member() == p.Self.Name
 	})
@@ -159,6 +162,9 @@ func (p *Tracker) Observe(isLeader bool, metadata cluster.LeaseMetadata) {
 		if p.ResetIfSystemIDChanged(s.Control.SystemID) || p.endBootstrapIfTakenOver() {
 			p.persist()
 		}
+	}
+	if isLeader && s.Role == postgres.RolePrimary && !p.CreatedCurrentTimeline() {
+		setAndPersist(p, &p.InitialTimeline, s.Timeline)
 	}
 	p.detectRestoredBackup(isLeader)
 	if !p.DataFromRemoteCluster || metadata.StandbyLeader {

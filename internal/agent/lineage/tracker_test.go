@@ -65,3 +65,21 @@ func TestReceivedTimelineIsIdentified(t *testing.T) {
 	want := ancestry.Branch{History: received, End: end, Promotions: []cluster.Promotion{{Timeline: 2, LSN: 50, ID: "2-b/s"}}}
 	require.Equal(t, want, p.LocalBranch())
 }
+
+// A server that ran as primary before the agent took it over has no promotion of this node in its history.
+func TestAdoptedPrimaryCreatedItsTimeline(t *testing.T) {
+	p := trackerOf(t, postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: 3, Data: postgres.DataReady,
+		Control: postgres.Control{SystemID: "7"}})
+	p.Observe(true, cluster.LeaseMetadata{})
+	require.False(t, p.CreatedCurrentTimeline(), "a standby that is about to be promoted")
+
+	p.server.Role = postgres.RolePrimary
+	p.Observe(true, cluster.LeaseMetadata{})
+	p.server.Role = postgres.RoleReplica
+	require.NoError(t, p.Open())
+	require.True(t, p.CreatedCurrentTimeline(), "the former primary, after a restart of its agent")
+
+	p.server.Control.SystemID = "8"
+	p.Observe(false, cluster.LeaseMetadata{})
+	require.False(t, p.CreatedCurrentTimeline(), "the same timeline ID in another database system")
+}
