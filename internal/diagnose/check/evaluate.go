@@ -438,9 +438,14 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
+		otherwise := "run `pgregent explain`"
+		if m, _ := e.clusterState.Member(f.Leader); m.Pgregent == "" {
+			// The forecast applies pgregent's rules, under which a member with diverged WAL does not count as being ahead.
+			otherwise = "Patroni may be deferring to a member with diverged WAL: run `pgregent failover --candidate " + f.Leader + " --force`"
+		}
 		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
-			fmt.Sprintf("wait for %s to take over%s; if it does not, run `pgregent explain`", f.DescribeLeader(),
-				f.DescribeReplay()+f.DescribeAssumptions()))
+			fmt.Sprintf("wait for %s to take over%s; if it does not, %s", f.DescribeLeader(),
+				f.DescribeReplay()+f.DescribeAssumptions(), otherwise))
 		return
 	}
 	// The forecast includes each member's reason.

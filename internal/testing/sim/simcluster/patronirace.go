@@ -9,7 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// runLeaderRace runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
+// runLeaderRace runs Patroni's leader race. A member acquires the key if no reachable member has more WAL, or if a failover
+// request names it (manual_failover_process_no_leader in ha.py).
 func (p *patroni) runLeaderRace() {
 	n, at, healthiest, votes, ahead := p.n, p.n.disk.walTip.lsn, true, 0, false
 	for name, s := range askMembers(p, p.memberAPIURLs(), time.Second, 0, (*Node).peerStatus) {
@@ -25,8 +26,9 @@ func (p *patroni) runLeaderRace() {
 			votes++
 		}
 	}
-	if !healthiest || !p.passesSyncElectionCheck(votes, ahead) || p.isMissingFromFailsafeKey() || p.session == nil ||
-		p.isPrimaryBehindHistory() {
+	wins := healthiest && p.passesSyncElectionCheck(votes, ahead) && !p.isMissingFromFailsafeKey()
+	isForced := p.clusterState.Failover.Candidate == n.name && p.clusterState.Failover.Leader == ""
+	if !wins && !isForced || p.session == nil || p.isPrimaryBehindHistory() {
 		p.logStatus("following a different leader because I am not the healthiest node")
 		if n.pg.isPrimary && p.session != nil {
 			p.demote("")
