@@ -52,6 +52,9 @@ func (s *Scenario) Do(command string) (err error) {
 	abortUnlessValidUsage(!a.hasMore())
 	if s.w != nil {
 		s.w.updateRaft()
+		for _, n := range s.w.nodes { // A command can end a stream, and the leader can notice that before the next event.
+			n.trackEstablishedStandbys()
+		}
 	}
 	return nil
 }
