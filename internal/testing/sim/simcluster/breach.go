@@ -136,6 +136,13 @@ func (w *World) trackLostRecord() {
 	}
 }
 
+// hasOutdatedWriteBack reports whether the DCS has a member's copy of the lost epoch that lacks the holder's last write.
+func (w *World) hasOutdatedWriteBack() bool {
+	r, err := w.parseLeaseRecord(w.store.item(lease.KeyLease).Value)
+	lost := w.breach.lostRecord
+	return err == nil && r.IsRestored() && r.Epoch == lost.Epoch && r.Counter < lost.Counter
+}
+
 // rowPermits reports whether the row of the run's breach permits a violation of the invariant now.
 func (w *World) rowPermits(id string) bool {
 	b := w.currentBreach()
@@ -150,7 +157,7 @@ func (w *World) rowPermits(id string) bool {
 	case BreachDCSLoss:
 		// Writing a copy back can undo the change that made the cluster a standby cluster, which violates I12. A restore
 		// between the leader's write of the sync key and its change of synchronous_standby_names violates I6.
-		return id == "I12" || !w.breach.isLossNoticed
+		return id == "I12" || !w.breach.isLossNoticed || id == "I6" && w.hasOutdatedWriteBack()
 	case BreachPatroni:
 		return id != "G2" || w.defaultConfig().FailsafeMode && w.breach.isReplacementUnseen
 	}
