@@ -439,9 +439,13 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
 		otherwise := "run `pgregent explain`"
-		if m, _ := e.clusterState.Member(f.Leader); m.Pgregent == "" {
-			// The forecast applies pgregent's rules, under which a member with diverged WAL does not count as being ahead.
-			otherwise = "Patroni may be deferring to a member with diverged WAL: run `pgregent failover --candidate " + f.Leader + " --force`"
+		// The forecast applies pgregent's rules. Patroni defers to any member with more WAL, even diverged WAL, and then waits for ever.
+		// It is not overruled on an assumption, such as that a member which may have more WAL is down.
+		next, _ := e.clusterState.Member(f.Leader)
+		isCertain := len(f.Assumptions) == 0 && api.FindUnknownPrimaryProblem(e.clusterState, e.statuses()...).Code == ""
+		if next.Pgregent == "" && isCertain {
+			otherwise = "overrule Patroni with `pgregent failover --candidate " + f.Leader + " --force`, which discards any WAL that " +
+				f.Leader + " has not received"
 		}
 		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
 			fmt.Sprintf("wait for %s to take over%s; if it does not, %s", f.DescribeLeader(),

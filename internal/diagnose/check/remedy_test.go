@@ -36,3 +36,20 @@ func TestNoForcedFailoverWhileFormerLeaderResponds(t *testing.T) {
 		require.NotContains(t, f.remedy(t, problemcode.NoLeader), "--force")
 	}
 }
+
+// A member whose REST API is only blocked for this command may have more WAL, and Patroni then defers to it with reason.
+func TestPatroniIsOverruledOnlyIfAllMembersRespond(t *testing.T) {
+	f := healthy()
+	f.runsPatroni("pg2", false)
+	f.pg2.Status.Pgregent = nil
+	f.pg2.Status.Received++
+	delete(f.keys, "leader")
+	delete(f.keys, "members/pg1")
+	f.Members = f.Members[1:]
+	require.Contains(t, f.remedy(t, problemcode.NoLeader), "--candidate pg2 --force")
+
+	fail(f.pg3, errRefused)
+	remedy := f.remedy(t, problemcode.NoLeader)
+	require.Contains(t, remedy, "wait for pg2")
+	require.NotContains(t, remedy, "--force")
+}
