@@ -169,7 +169,8 @@ func wasPromotedByForce(v View) bool {
 // has its WAL on the timeline of that promotion. A later promotion that was only announced has acknowledged no commit, and does
 // not count.
 func isLastPromotedHolder(v View) bool {
-	v.Lease.Metadata = metadataWithoutAbortedPromotions(v) // A Patroni leader may have used the announced timeline ID.
+	// An aborted promotion would hide from lastLeader a Patroni leader that has used the same timeline ID.
+	v.Lease.Metadata = metadataWithoutAbortedPromotions(v)
 	own, last := v.Server.Branch, v.Lease.Metadata.Promotion
 	if v.Lease.Holder != v.Self.Name || v.Cluster.HasPatroniMember() {
 		return false
