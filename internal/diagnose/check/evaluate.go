@@ -438,17 +438,17 @@ func (e *evaluation) statusWithConfirmedLSN(m Member) rest.Status {
 
 func (e *evaluation) reportNoLeader(f health.Forecast) {
 	if f.Leader != "" {
-		otherwise := "run `pgregent explain`"
+		otherwise := "if it does not, run `pgregent explain`"
 		// The forecast applies pgregent's rules. Patroni defers to any member with more WAL, even diverged WAL, and then waits for ever.
 		// It is not overruled on an assumption, such as that a member which may have more WAL is down.
 		next, _ := e.clusterState.Member(f.Leader)
 		isCertain := len(f.Assumptions) == 0 && api.FindUnknownPrimaryProblem(e.clusterState, e.statuses()...).Code == ""
 		if next.Pgregent == "" && isCertain {
-			otherwise = "overrule Patroni with `pgregent failover --candidate " + f.Leader + " --force`, which discards any WAL that " +
-				f.Leader + " has not received"
+			otherwise = "if it does not, overrule Patroni with `pgregent failover --candidate " + f.Leader + " --force`, " +
+				"which discards any WAL that " + f.Leader + " has not received"
 		}
 		e.addFinding(problemcode.NoLeader, "", "the cluster has no leader: an election is in progress",
-			fmt.Sprintf("wait for %s to take over%s; if it does not, %s", f.DescribeLeader(),
+			fmt.Sprintf("wait for %s to take over%s; %s", f.DescribeLeader(),
 				f.DescribeReplay()+f.DescribeAssumptions(), otherwise))
 		return
 	}
