@@ -182,7 +182,7 @@ func (r stepEnv) progressPrinter() func(postgres.Progress) {
 	}
 }
 
-// emptyDir removes what keeps isEmptyDir from being true.
+// emptyDir removes everything in dir except lost+found. A missing directory is not an error.
 func emptyDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {

@@ -123,8 +123,9 @@ func (p *Tracker) MarkRestartDue() error {
 	return nil
 }
 
-// CreatedCurrentTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member
-// has written on it, whatever the sync key says: this node may not have updated the key as the leader.
+// CreatedCurrentTimeline reports whether this node created the timeline on which its WAL ends, or has written it as the
+// leader without a promotion of its own. If so, it may have the last writes, whatever the sync key says: it may not have
+// updated the key as the leader.
 func (p *Tracker) CreatedCurrentTimeline() bool {
 	b := p.LocalBranch()
 	if p.InitialTimeline != 0 && p.InitialTimeline == b.End.Timeline {
