@@ -23,7 +23,7 @@ const stanza = "pgregent"
 
 // The files of a configuration. pgBackRest refuses a backup unless archive_command contains its name, as scriptName does.
 const (
-	scriptName   = "pgregent-pgbackrest.sh"
+	scriptName   = backrest.ManagedScript
 	configName   = "pgbackrest.conf"
 	serviceName  = "pg_service.conf"
 	passwordName = "pgpass"

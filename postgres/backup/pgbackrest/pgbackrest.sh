@@ -70,7 +70,10 @@ push)
 get)
 	# A standby does nothing else while it waits, and asks again if the file is missing.
 	enter "$2"
-	pgbackrest archive-get --pg1-path="$PWD" --io-timeout=2 "$3" "$4" || exit 1
+	pgbackrest archive-get --pg1-path="$PWD" --io-timeout=2 "$3" "$4"
+	# Status 1 means that the file is missing. PostgreSQL would take a status above 125 for a crash.
+	status=$?
+	exit $((status > 1 ? 2 : status))
 	;;
 bare)
 	shift

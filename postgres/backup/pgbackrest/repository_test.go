@@ -367,6 +367,26 @@ func TestBacklogIsArchivedConcurrently(t *testing.T) {
 	})
 }
 
+// The archive filter of package postgres/local relies on these statuses before it archives a history file (hazard B10).
+func TestRestoreCommandTellsOutageFromMissingFile(t *testing.T) {
+	forEachVersion(t, func(t *testing.T, program string) {
+		r := newRig(t, program, nil)
+		r.initdb()
+		r.must(r.repo.Attach(r.ctx, r.systemID(), ""))
+		command := r.install().Restore
+		if !backrest.IsRestoreCommand(command) {
+			t.Errorf("%s is not recognized", command)
+		}
+		if status, out := r.shell(command, "00000002.history", "pg_wal/RECOVERYHISTORY"); status != 1 {
+			t.Errorf("status %d for a missing file, want 1: %s", status, out)
+		}
+		r.must(os.Rename(r.at.URL, r.at.URL+".away"))
+		if status, out := r.shell(command, "00000002.history", "pg_wal/RECOVERYHISTORY"); status != 2 {
+			t.Errorf("status %d for an unreachable repository, want 2: %s", status, out)
+		}
+	})
+}
+
 // Two members that are promoted from the same segment archive different partial files under one name (hazard B12).
 func TestOnlyPartialSegmentsMayConflict(t *testing.T) {
 	forEachVersion(t, func(t *testing.T, program string) {
@@ -425,11 +445,11 @@ func TestUnreadableRepository(t *testing.T) {
 		checkFailures(r.open(r.at), "while the server hangs")
 		segments, _ := filepath.Glob(filepath.Join(r.dataDir, "pg_wal", "0*"))
 		segment := filepath.Base(segments[0])
-		for _, command := range []string{commands.Archive, commands.Restore} {
+		for command, want := range map[string]int{commands.Archive: 1, commands.Restore: 2} {
 			began := time.Now()
 			status, out := r.shell(command, segment, "pg_wal/"+segment)
 			r.Logf("%s failed after %v", command, time.Since(began))
-			if status != 1 || time.Since(began) > 30*time.Second {
+			if status != want || time.Since(began) > 30*time.Second {
 				r.Errorf("%s exited with status %d after %v: %s", command, status, time.Since(began), out)
 			}
 		}

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/pg/archivefilter"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -371,6 +373,10 @@ var errTimelineCollision = errors.New("the archive has another server's timeline
 func (a *Archiver) runArchiveCommand(ctx context.Context, command, file string) error {
 	if a.isOnForeignTimeline(ctx, file) {
 		return errTimelineCollision
+	}
+	command = backrest.SynchronousArchiveCommand(archivefilter.UnwrapCommand(command))
+	if _, isHistory := wal.ParseHistoryFileName(file); isHistory && a.conf.ArchiveAccess().RestoreCommand != "" {
+		command = archivefilter.WrapArchiveCommand(command) // The check above cannot tell an outage from a missing file.
 	}
 	return a.programs.RunShell(ctx, a.dir.Path, command, "%p", "pg_wal/"+file, "%f", file)
 }

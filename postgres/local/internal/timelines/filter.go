@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/pg/archivefilter"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
@@ -46,7 +47,8 @@ var filterTemplate string
 // files that pg_wal lacks. A running server needs no reload.
 func InstallFilterScript(dir *datadir.Dir, restoreCommand string, followArchive bool) error {
 	fetch := strings.NewReplacer("%%", "%", "%f", `'"$1"'`, "%p", `'"$2"'`, "%r", ZeroRestartPointSegment).Replace(osproc.ShellQuote(restoreCommand))
-	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch).Replace(filterTemplate)
+	script := strings.NewReplacer("@FOLLOW@", strconv.FormatBool(followArchive), "@RESTORE@", fetch,
+		"@BACKREST@", strconv.FormatBool(backrest.IsRestoreCommand(restoreCommand))).Replace(filterTemplate)
 	_, err := atomicfile.WriteIfChanged(dir.Join(archivefilter.Script), []byte(script), dir.FileMode())
 	return err
 }

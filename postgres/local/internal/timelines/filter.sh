@@ -7,6 +7,7 @@
 #   verify FILE            exits with status 3 if the archive has a foreign timeline under the number of FILE
 
 follow_archive=@FOLLOW@
+uses_backrest=@BACKREST@
 file=$2
 timeline=${file%"${file#????????}"}
 own=pg_wal/$timeline.history
@@ -44,6 +45,31 @@ fetch() {
 	$deadline /bin/sh -c @RESTORE@
 }
 
+# is_reachable COMMAND reports whether the archive responds. pgBackRest exits with 1 for a missing file, and warns if one of several
+# repositories has failed. Other programs fail alike for a missing file and for an outage, so they must accept a small file instead.
+# That has the name of a backup history file, which every archive takes and no recovery reads. The name is new each time, because many
+# commands reject duplicates.
+is_reachable() {
+	if $uses_backrest; then
+		output=$(export PGBACKREST_LOG_LEVEL_STDERR=warn; fetch "$file" "$copy.$$" 2>&1)
+		status=$?
+		rm -f "$copy.$$"
+		case $status:$output in
+		1:*"WARN: repo"[0-9]*) ;;
+		[01]:*) return 0 ;;
+		esac
+	fi
+	probe=$(printf '000000010000000000000000.%08X.backup' $(((began * 4099 + $$) % 4294967296)))
+	echo "pgregent wrote this file to test the archive before $file. It can be removed." >"pg_wal/$probe"
+	true >"pg_wal/archive_status/$probe.ready" # Some programs archive no other files.
+	# In its asynchronous mode, pgBackRest would archive the history file too.
+	command=$(printf %s "$1" | sed -E -e "s/$file/$probe/g" -e 's/ --(archive-async(=[a-z]+)?|spool-path[= ][^ ;]+)//g')
+	PGBACKREST_ARCHIVE_ASYNC=n /bin/sh -c "$command"
+	status=$?
+	rm -f "pg_wal/archive_status/$probe.ready" "pg_wal/$probe"
+	return $status
+}
+
 # entries prints the entries of a history file, each with the promotion that precedes it. Other comments do not count.
 entries() {
 	sed -n -e '/^# pgregent promotion /h' -e '/^[0-9]/{G;p;}' "$1"
@@ -77,6 +103,10 @@ verify:*)
 archive:*.history)
 	# The placeholder of a skipped timeline only fills a gap, and must not replace the file of an abandoned timeline.
 	[ -z "$(entries "$own")" ] && fetch "$file" "$copy.$$" 2>/dev/null && rm "$copy.$$" 2>/dev/null && exit 0
+	# A failed fetch shows that the archive lacks the file only if the archive was reachable before. It could otherwise return
+	# while the command runs. A known collision needs no such test.
+	[ -f "$copy" ] && collides && exit 1
+	is_reachable "$3" || exit 1
 	collides && exit 1
 	exec /bin/sh -c "$3"
 	;;

@@ -20,7 +20,7 @@ const ownEntry = "1\t0/1000000\town\n"
 func newDirOnTimeline2(t *testing.T) *datadir.Dir {
 	t.Helper()
 	dir := &datadir.Dir{Path: t.TempDir()}
-	require.NoError(t, os.Mkdir(dir.Join("pg_wal"), 0o700))
+	require.NoError(t, os.MkdirAll(dir.Join("pg_wal", "archive_status"), 0o700))
 	require.NoError(t, os.WriteFile(historyPath(dir, 2), []byte(ownEntry), 0o600))
 	return dir
 }

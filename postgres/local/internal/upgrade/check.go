@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/pg/archivefilter"
+	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 )
@@ -174,7 +175,7 @@ func (u *Upgrader) checkPrimary(ctx context.Context, p oldClusterInfo, inv serve
 	}
 	if inv.Archiving {
 		warnings = append(warnings, "existing backups cannot recover the upgraded cluster: take a full backup afterwards")
-		isManaged := strings.Contains(inv.ArchiveCommand, managedBackRestScript) // The leader upgrades that stanza.
+		isManaged := strings.Contains(inv.ArchiveCommand, backrest.ManagedScript) // The leader upgrades that stanza.
 		if strings.Contains(inv.ArchiveCommand, "pgbackrest") && !isManaged && stanzaUpgradeArgs(inv.ArchiveCommand) == nil {
 			warnings = append(warnings, "archive_command is not a plain call of pgBackRest: run its stanza-upgrade afterwards")
 		}

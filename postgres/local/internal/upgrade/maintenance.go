@@ -105,14 +105,11 @@ func isStatementError(err error) bool {
 	return errors.As(err, &pgErr) && pgErr.SeverityUnlocalized == "ERROR"
 }
 
-// managedBackRestScript is the name of the script through which a cluster with backups archives; see package pgbackrest.
-const managedBackRestScript = "pgregent-pgbackrest.sh"
-
 // bareBackRestCommand returns the command that runs the same pgBackRest program as archiveCommand, with none of its options. It
 // returns nil if archiveCommand does not use pgBackRest.
 func bareBackRestCommand(archiveCommand string) []string {
 	words, _ := cmdline.Split(archivefilter.UnwrapCommand(archiveCommand))
-	if len(words) > 1 && filepath.Base(words[1]) == managedBackRestScript {
+	if len(words) > 1 && filepath.Base(words[1]) == backrest.ManagedScript {
 		return []string{words[0], strings.ReplaceAll(words[1], "%%", "%"), "bare"}
 	}
 	if args := stanzaUpgradeArgs(archiveCommand); args != nil {

@@ -1,0 +1,155 @@
+//go:build linux
+
+package local
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// archiveTool is a pair of commands that keep an archive in the directory path.
+type archiveTool struct{ path, push, get string }
+
+func newCopyTool(t *testing.T, _ *rig) archiveTool {
+	path := filepath.Join(t.TempDir(), "archive")
+	require.NoError(t, os.Mkdir(path, 0o700))
+	return archiveTool{path: path, push: "cp %p " + path + "/%f", get: "cp " + path + "/%f %p"}
+}
+
+// backRestTool returns a constructor that adds global to pgBackRest's configuration file, and options to archive-push.
+func backRestTool(global, options string) func(*testing.T, *rig) archiveTool {
+	return func(t *testing.T, a *rig) archiveTool {
+		repo := newRepository(t, a)
+		repo.run("stanza-create", "--no-online")
+		text, err := os.ReadFile(repo.conf)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(repo.conf, append(text, "[global]\narchive-timeout=5\n"+global+"\n"...), 0o600))
+		program := "pgbackrest --config=" + repo.conf + " --stanza=demo "
+		return archiveTool{path: filepath.Join(filepath.Dir(repo.conf), "repo"),
+			push: program + options + " archive-push %p", get: program + "archive-get %f %p"}
+	}
+}
+
+// newStoppedPrimary returns a server that has been shut down as a primary, and has never archived.
+func newStoppedPrimary(t *testing.T) *rig {
+	a := newRig(t, "15", nil).primary()
+	a.proc.Stop(syscall.SIGINT)
+	return a
+}
+
+func (r *rig) startArchivingStandby(tool archiveTool) {
+	s := with(with(r.settings(), "archive_mode", "on"), "archive_command", tool.push)
+	s.RecoveryConf = map[string]string{"restore_command": tool.get}
+	r.start(postgres.RoleReplica, s, postgres.Upstream{})
+}
+
+// stored returns the paths of the archive's copies of a file.
+func (tool archiveTool) stored(t *testing.T, file string) []string {
+	out, err := exec.Command("find", tool.path, "-name", file+"*").Output()
+	require.NoError(t, err)
+	return strings.Fields(string(out))
+}
+
+// TestArchiveReturnsAfterPromotion promotes a server while the archive is unreachable, so that it takes the ID of another server's
+// timeline. The archive returns at the worst moment: after restore_command has failed, while archive_command runs (hazard B10).
+//
+//make:ci
+func TestArchiveReturnsAfterPromotion(t *testing.T) {
+	for name, newTool := range map[string]func(*testing.T, *rig) archiveTool{
+		"cp":                      newCopyTool,
+		"pgBackRest":              backRestTool("", ""),
+		"asynchronous pgBackRest": backRestTool("archive-async=y", ""),
+		"pgBackRest with options": backRestTool("", "--archive-async --spool-path="+t.TempDir()),
+	} {
+		t.Run(name, func(t *testing.T) {
+			const file, foreign = "00000002.history", "1\t0/1000000\tno recovery target specified\n"
+			a := newStoppedPrimary(t)
+			tool := newTool(t, a)
+			history := filepath.Join(tool.path, file)
+			if name != "cp" {
+				history = filepath.Join(tool.path, "archive", "demo", "15-1", file)
+			}
+			a.must(os.MkdirAll(filepath.Dir(history), 0o700))
+			a.must(os.WriteFile(history, []byte(foreign), 0o600))
+			a.must(os.Rename(tool.path, tool.path+".away"))
+			tool.push = "mv " + tool.path + ".away " + tool.path + " 2>/dev/null; " + tool.push
+			a.startArchivingStandby(tool)
+			a.promoteWithRetry(2)
+			a.eventually("the archiver has tried", func() bool { return a.sql("SELECT archived_count + failed_count > 0 FROM pg_stat_archiver") == "t" })
+			kept, err := os.ReadFile(history)
+			require.NoError(t, err)
+			require.Equal(t, foreign, string(kept))
+			require.Equal(t, file, a.sql("SELECT last_failed_wal FROM pg_stat_archiver"))
+
+			a.must(os.Remove(history))
+			a.sql("CREATE TABLE public.t ()")
+			segment := a.sql("SELECT pg_walfile_name(pg_switch_wal())")
+			a.eventually("archiving resumes", func() bool {
+				a.sql("SELECT pg_reload_conf()") // This wakes the archiver.
+				return len(tool.stored(t, segment)) > 0
+			})
+			require.FileExists(t, history)
+		})
+	}
+}
+
+// TestArchiveWithBrokenRestoreCommand checks that promotions do not stop the archiving of a server that cannot read its archive.
+func TestArchiveWithBrokenRestoreCommand(t *testing.T) {
+	for name, newTool := range map[string]func(*testing.T, *rig) archiveTool{
+		"duplicates are rejected": func(t *testing.T, a *rig) archiveTool {
+			tool := newCopyTool(t, a)
+			tool.push = "test ! -f " + tool.path + "/%f && " + tool.push
+			return tool
+		},
+		"asynchronous pgBackRest": backRestTool("", "--archive-async"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newStoppedPrimary(t)
+			tool := newTool(t, a)
+			tool.get += " --no-such-option"
+			a.startArchivingStandby(tool)
+			a.promoteWithRetry(4)
+			a.sql("CREATE TABLE public.t ()")
+			a.archives()
+			require.Equal(t, "0", a.sql("SELECT failed_count FROM pg_stat_archiver"))
+			require.Len(t, tool.stored(t, "*.history"), 3)
+		})
+	}
+}
+
+// TestInheritedWALWithAsynchronousBackRest covers a tool that archives only the files that are marked as ready (hazard B12).
+func TestInheritedWALWithAsynchronousBackRest(t *testing.T) {
+	for name, newTool := range map[string]func(*testing.T, *rig) archiveTool{
+		"configuration file": backRestTool("archive-async=y", ""),
+		"command line":       backRestTool("", "--archive-async"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newRig(t, "15", nil).primary()
+			a.sql("SELECT pg_create_physical_replication_slot('keep', true)")
+			from := a.Observe(t.Context()).Current
+			segment := a.sql("SELECT pg_walfile_name(pg_switch_wal())")
+			a.sql("CREATE TABLE public.t ()")
+			a.proc.Stop(syscall.SIGINT)
+			a.must(os.WriteFile(a.dir.Join("pg_wal", "archive_status", segment+".done"), nil, 0o600)) // As a WAL receiver does.
+			tool := newTool(t, a)
+			a.startArchivingStandby(tool)
+			a.promoteWithRetry(2)
+			a.eventually("the inherited WAL is handled", func() bool {
+				history := a.Observe(t.Context()).History
+				_, err := a.ArchiveInheritedWAL(t.Context(), from, history)
+				return history.Tip == 2 && err == nil
+			})
+			a.sql("CREATE TABLE public.u ()")
+			a.archives()
+			require.NotEmpty(t, tool.stored(t, segment))
+		})
+	}
+}
