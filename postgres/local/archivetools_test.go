@@ -6,13 +6,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // archiveTool is a pair of commands that keep an archive in the directory path.
@@ -32,6 +35,16 @@ func backRestTool(global, options string) func(*testing.T, *rig) archiveTool {
 		text, err := os.ReadFile(repo.conf)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(repo.conf, append(text, "[global]\narchive-timeout=5\n"+global+"\n"...), 0o600))
+		t.Cleanup(func() { // The process of the asynchronous mode outlives the server, and writes to the test's directories.
+			a.proc.Stop(syscall.SIGINT)
+			require.Eventually(t, func() bool {
+				processes, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+				return !slices.ContainsFunc(processes, func(path string) bool {
+					args, _ := os.ReadFile(path)
+					return strings.Contains(string(args), repo.conf)
+				})
+			}, time.Minute, 10*time.Millisecond)
+		})
 		program := "pgbackrest --config=" + repo.conf + " --stanza=demo "
 		return archiveTool{path: filepath.Join(filepath.Dir(repo.conf), "repo"),
 			push: program + options + " archive-push %p", get: program + "archive-get %f %p"}
@@ -63,16 +76,21 @@ func (tool archiveTool) stored(t *testing.T, file string) []string {
 //
 //make:ci
 func TestArchiveReturnsAfterPromotion(t *testing.T) {
-	for name, newTool := range map[string]func(*testing.T, *rig) archiveTool{
-		"cp":                      newCopyTool,
-		"pgBackRest":              backRestTool("", ""),
-		"asynchronous pgBackRest": backRestTool("archive-async=y", ""),
-		"pgBackRest with options": backRestTool("", "--archive-async --spool-path="+t.TempDir()),
+	for name, c := range map[string]struct {
+		newTool  func(*testing.T, *rig) archiveTool
+		timeline wal.Timeline
+	}{
+		"cp":                      {newCopyTool, 2},
+		"pgBackRest":              {backRestTool("", ""), 2},
+		"asynchronous pgBackRest": {backRestTool("archive-async=y", ""), 2},
+		"pgBackRest with options": {backRestTool("", "--archive-async --spool-path="+t.TempDir()), 2},
+		"after a placeholder":     {backRestTool("archive-async=y", ""), 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			const file, foreign = "00000002.history", "1\t0/1000000\tno recovery target specified\n"
+			const foreign = "1\t0/1000000\tno recovery target specified\n"
+			file := c.timeline.HistoryFileName()
 			a := newStoppedPrimary(t)
-			tool := newTool(t, a)
+			tool := c.newTool(t, a)
 			history := filepath.Join(tool.path, file)
 			if name != "cp" {
 				history = filepath.Join(tool.path, "archive", "demo", "15-1", file)
@@ -82,8 +100,10 @@ func TestArchiveReturnsAfterPromotion(t *testing.T) {
 			a.must(os.Rename(tool.path, tool.path+".away"))
 			tool.push = "mv " + tool.path + ".away " + tool.path + " 2>/dev/null; " + tool.push
 			a.startArchivingStandby(tool)
-			a.promoteWithRetry(2)
-			a.eventually("the archiver has tried", func() bool { return a.sql("SELECT archived_count + failed_count > 0 FROM pg_stat_archiver") == "t" })
+			a.promoteWithRetry(c.timeline)
+			a.eventually("the archiver has tried", func() bool {
+				return a.sql("SELECT '"+file+"' IN (last_archived_wal, last_failed_wal) OR last_archived_wal LIKE '%.partial' FROM pg_stat_archiver") == "t"
+			})
 			kept, err := os.ReadFile(history)
 			require.NoError(t, err)
 			require.Equal(t, foreign, string(kept))
@@ -110,11 +130,21 @@ func TestArchiveWithBrokenRestoreCommand(t *testing.T) {
 			return tool
 		},
 		"asynchronous pgBackRest": backRestTool("", "--archive-async"),
+		"options next to shell syntax": func(t *testing.T, a *rig) archiveTool {
+			tool, spool := backRestTool("", "--archive-async")(t, a), t.TempDir()
+			tool.push = "(" + tool.push + ` --spool-path="` + spool + `/a b")&&sh -c "true --spool-path=/s"`
+			return tool
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newStoppedPrimary(t)
 			tool := newTool(t, a)
 			tool.get += " --no-such-option"
+			// A crash has left a probe that the archive has already.
+			const probe = "000000010000000000000000.00000001.backup"
+			for _, path := range []string{a.dir.WALFile(probe), a.dir.Join("pg_wal", "archive_status", probe+".ready"), filepath.Join(tool.path, probe)} {
+				a.must(os.WriteFile(path, nil, 0o600))
+			}
 			a.startArchivingStandby(tool)
 			a.promoteWithRetry(4)
 			a.sql("CREATE TABLE public.t ()")
@@ -130,6 +160,12 @@ func TestInheritedWALWithAsynchronousBackRest(t *testing.T) {
 	for name, newTool := range map[string]func(*testing.T, *rig) archiveTool{
 		"configuration file": backRestTool("archive-async=y", ""),
 		"command line":       backRestTool("", "--archive-async"),
+		"script": func(t *testing.T, a *rig) archiveTool {
+			tool, script := backRestTool("", "--archive-async")(t, a), filepath.Join(t.TempDir(), "push.sh")
+			require.NoError(t, os.WriteFile(script, []byte(strings.Replace(tool.push, "%p", "$1", 1)), 0o600))
+			tool.push = "/bin/sh " + script + " %p"
+			return tool
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newRig(t, "15", nil).primary()
@@ -142,13 +178,20 @@ func TestInheritedWALWithAsynchronousBackRest(t *testing.T) {
 			tool := newTool(t, a)
 			a.startArchivingStandby(tool)
 			a.promoteWithRetry(2)
+			var missing []string
 			a.eventually("the inherited WAL is handled", func() bool {
 				history := a.Observe(t.Context()).History
-				_, err := a.ArchiveInheritedWAL(t.Context(), from, history)
+				var err error
+				missing, err = a.ArchiveInheritedWAL(t.Context(), from, history)
 				return history.Tip == 2 && err == nil
 			})
 			a.sql("CREATE TABLE public.u ()")
 			a.archives()
+			if name == "script" { // The agent cannot change its options, and must report the gap.
+				require.Contains(t, missing, segment)
+				return
+			}
+			require.Empty(t, missing)
 			require.NotEmpty(t, tool.stored(t, segment))
 		})
 	}

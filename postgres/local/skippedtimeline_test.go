@@ -146,7 +146,8 @@ func TestSkippedTimelinesAreArchivedFirst(t *testing.T) {
 				order = strings.Fields(string(content))
 				return slices.Contains(order, segment)
 			})
-			order = slices.DeleteFunc(order, func(f string) bool { return strings.HasSuffix(f, ".backup") }) // The filter's probes.
+			// The filter's probes precede the history files.
+			order = slices.DeleteFunc(order, func(f string) bool { return strings.HasSuffix(f, ".backup") })
 			if c.mode == "always" { // They are queued after the promotion, and precede only the WAL.
 				order = slices.DeleteFunc(order[:slices.Index(order, segment)], func(f string) bool { return !strings.HasSuffix(f, ".history") })
 				slices.Sort(order)

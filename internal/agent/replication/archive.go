@@ -179,7 +179,7 @@ func (a *BacklogArchiver) handleResult(of wal.Timeline, missing []string, err er
 	cause := ""
 	if len(a.missingWALFiles) > 0 {
 		cause = "WAL from before the last leader change (" + strings.Join(a.missingWALFiles, " to ") +
-			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
+			") is not known to be archived, and the leader cannot archive it, so earlier backups cannot be recovered past it"
 	}
 	a.Problems.Set(problemcode.ArchiveGap, cause, "back up the primary with `pgregent backup run`, pgBackRest, WAL-G or "+
 		"`pg_basebackup --label=backup`, which is noticed within five minutes; after any other backup, acknowledge archive_gap")

@@ -15,7 +15,7 @@ func IsRestoreCommand(command string) bool {
 }
 
 // asyncOptionsPattern matches the option for the asynchronous mode, and the one that pgBackRest refuses without it.
-var asyncOptionsPattern = regexp.MustCompile(` --(archive-async(=\w+)?|spool-path[= ][^ ;]+)`)
+var asyncOptionsPattern = regexp.MustCompile(` --(archive-async(=\w+)?|spool-path[= ]('[^']*'|"[^"]*"|[^ ;&|<>()"']+))`)
 
 // SynchronousArchiveCommand returns an archive_command that archives the file that it is given, and no other. In its asynchronous
 // mode, pgBackRest instead archives all files that are marked as ready, and fails for any other. Other programs are not affected.

@@ -225,9 +225,17 @@ func (a *Archiver) ArchiveInheritedWAL(ctx context.Context, from wal.LSN, histor
 	if len(refused) > 0 && (!a.recordRejectionsAndCheckLimit(refused) || !a.archiveAcceptsOtherFiles(ctx, refused)) {
 		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
 	}
+	// A restore_command that delivers another file shows that the rejected ones are no duplicates.
+	isReadable := len(refused) > 0 && a.archiveHasTimeline(ctx, history.Tip)
 	for _, file := range refused {
-		markHandled(file, readySuffix, doneSuffix)
+		if isReadable {
+			missing = append(missing, file)
+			err = errors.Join(err, a.setArchiveStatus(file, readySuffix, doneSuffix))
+		} else {
+			markHandled(file, readySuffix, doneSuffix)
+		}
 	}
+	slices.Sort(missing)
 	if len(missing) > 0 && a.hasBackupOnTimeline(history.Tip) {
 		a.log.WarnContext(ctx, "the WAL archive has a gap, but a later base backup does not need it",
 			"first", missing[0], "last", missing[len(missing)-1])

@@ -14,6 +14,7 @@ own=pg_wal/$timeline.history
 copy=pg_wal/pgregent.$timeline.archived
 bypassed=pg_wal/pgregent.archive-bypassed
 closed=pg_wal/pgregent.archive-closed
+probe_segment=000000010000000000000000
 
 # A standby asks the archive many times in a start or a failover, and does nothing else meanwhile. So after a slow failure, it
 # leaves the archive alone for 10 seconds.
@@ -45,26 +46,26 @@ fetch() {
 	$deadline /bin/sh -c @RESTORE@
 }
 
-# is_reachable COMMAND reports whether the archive responds. pgBackRest exits with 1 for a missing file, and warns if one of several
-# repositories has failed. Other programs fail alike for a missing file and for an outage, so they must accept a small file instead.
-# That has the name of a backup history file, which every archive takes and no recovery reads. The name is new each time, because many
-# commands reject duplicates.
+# push FILE COMMAND runs COMMAND for FILE. In its asynchronous mode, pgBackRest would also archive other history files, unchecked.
+push() {
+	options="archive-async(=[a-z]+)?|spool-path[= ]('[^']*'|\"[^\"]*\"|[^ ;&|<>()\"']+)"
+	PGBACKREST_ARCHIVE_ASYNC=n /bin/sh -c "$(printf %s "$2" | sed -E -e "s/$file/$1/g" -e "s/ --($options)//g")"
+}
+
+# is_reachable COMMAND reports whether the archive responds. pgBackRest exits with 1 if a repository has responded and lacks the file.
+# Other programs fail alike for a missing file and for an outage, so they must accept a probe instead. That has the name of a backup
+# history file, which no recovery reads. The name is new each time, because many commands reject duplicates.
 is_reachable() {
 	if $uses_backrest; then
-		output=$(export PGBACKREST_LOG_LEVEL_STDERR=warn; fetch "$file" "$copy.$$" 2>&1)
+		fetch "$file" "$copy.$$" 2>/dev/null
 		status=$?
 		rm -f "$copy.$$"
-		case $status:$output in
-		1:*"WARN: repo"[0-9]*) ;;
-		[01]:*) return 0 ;;
-		esac
+		[ $status -le 1 ] && return
 	fi
-	probe=$(printf '000000010000000000000000.%08X.backup' $(((began * 4099 + $$) % 4294967296)))
+	probe=$(printf '%s.%08X.backup' $probe_segment $(((began * 4099 + $$) % 4294967296)))
 	echo "pgregent wrote this file to test the archive before $file. It can be removed." >"pg_wal/$probe"
-	true >"pg_wal/archive_status/$probe.ready" # Some programs archive no other files.
-	# In its asynchronous mode, pgBackRest would archive the history file too.
-	command=$(printf %s "$1" | sed -E -e "s/$file/$probe/g" -e 's/ --(archive-async(=[a-z]+)?|spool-path[= ][^ ;]+)//g')
-	PGBACKREST_ARCHIVE_ASYNC=n /bin/sh -c "$command"
+	true >"pg_wal/archive_status/$probe.ready" # Some commands archive no other files.
+	push "$probe" "$1"
 	status=$?
 	rm -f "pg_wal/archive_status/$probe.ready" "pg_wal/$probe"
 	return $status
@@ -108,7 +109,12 @@ archive:*.history)
 	[ -f "$copy" ] && collides && exit 1
 	is_reachable "$3" || exit 1
 	collides && exit 1
-	exec /bin/sh -c "$3"
+	push "$file" "$3"
+	exit
+	;;
+archive:"$probe_segment".*)
+	# A crash has left a probe behind. The archive may have it already, and reject it for ever.
+	exit 0
 	;;
 archive:*)
 	exec /bin/sh -c "$3"
