@@ -49,7 +49,8 @@ fetch() {
 # push FILE COMMAND runs COMMAND for FILE. In its asynchronous mode, pgBackRest would also archive other history files, unchecked.
 push() {
 	options="archive-async(=[a-z]+)?|spool-path[= ]('[^']*'|\"[^\"]*\"|[^ ;&|<>()\"']+)"
-	PGBACKREST_ARCHIVE_ASYNC=n /bin/sh -c "$(printf %s "$2" | sed -E -e "s/$file/$1/g" -e "s/ --($options)//g")"
+	command=$(printf %s "$2" | sed -E -e "s/$file/$1/g" -e "s/ --($options)//g") || return 1
+	PGBACKREST_ARCHIVE_ASYNC=n /bin/sh -c "$command"
 }
 
 # is_reachable COMMAND reports whether the archive responds. pgBackRest exits with 1 if a repository has responded and lacks the file.

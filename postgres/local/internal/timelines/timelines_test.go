@@ -3,6 +3,7 @@ package timelines
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"testing"
 	"time"
@@ -70,4 +71,14 @@ func TestCollisionOutlastsOneFailedFetch(t *testing.T) {
 	require.Error(t, archive("echo 1 0/2000000 foreign > %p"))
 	require.Error(t, archive("false"))
 	require.NoError(t, archive("false"))
+}
+
+// An empty command would succeed, and PostgreSQL would never archive the file.
+func TestHistoryFileIsNotLostIfSedFails(t *testing.T) {
+	dir, bin := newDirOnTimeline2(t), t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "sed"), []byte("#!/bin/sh\nexit 1\n"), 0o700))
+	require.NoError(t, InstallFilterScript(dir, "false", false))
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", archivefilter.Script, "archive", "00000002.history", "true")
+	cmd.Dir, cmd.Env = dir.Path, []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
+	require.Error(t, cmd.Run())
 }
