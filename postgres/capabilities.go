@@ -171,9 +171,9 @@ type SyncReplicator interface {
 type Archiver interface {
 	// ArchiveInheritedWAL archives WAL that earlier primaries may have failed to archive: the segments between from and
 	// the start of the current timeline of history, and the history files in between, including those of skipped timelines.
-	// missing lists the files that it cannot archive and that are not, as far as can be determined, in the archive. The server keeps
-	// running and archiving its own WAL. No file counts as missing once a base backup is known to have been taken on the
-	// current timeline. It is safe for concurrent use.
+	// missing lists the files that the archive appears to lack, and that are absent from pg_wal or rejected by
+	// archive_command. The server keeps running and archiving its own WAL. No file counts as missing once a base backup is
+	// known to have been taken on the current timeline. It is safe for concurrent use.
 	ArchiveInheritedWAL(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error)
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// archiveTool is a pair of commands that keep an archive in the directory path.
+// archiveTool is the directory of a WAL archive, with its archive_command (push) and restore_command (get).
 type archiveTool struct{ path, push, get string }
 
 func newCopyTool(t *testing.T, _ *rig) archiveTool {
@@ -27,7 +27,8 @@ func newCopyTool(t *testing.T, _ *rig) archiveTool {
 	return archiveTool{path: path, push: "cp %p " + path + "/%f", get: "cp " + path + "/%f %p"}
 }
 
-// backRestTool returns a constructor that adds global to pgBackRest's configuration file, and options to archive-push.
+// backRestTool returns a constructor of a pgBackRest archive. global is a line for the [global] section of its configuration
+// file, and options are further arguments of archive-push.
 func backRestTool(global, options string) func(*testing.T, *rig) archiveTool {
 	return func(t *testing.T, a *rig) archiveTool {
 		repo := newRepository(t, a)
@@ -140,7 +141,7 @@ func TestArchiveWithBrokenRestoreCommand(t *testing.T) {
 			a := newStoppedPrimary(t)
 			tool := newTool(t, a)
 			tool.get += " --no-such-option"
-			// A crash has left a probe that the archive has already.
+			// Simulate a crash after the archive filter has archived its probe file, and before it has removed it from pg_wal.
 			const probe = "000000010000000000000000.00000001.backup"
 			for _, path := range []string{a.dir.WALFile(probe), a.dir.Join("pg_wal", "archive_status", probe+".ready"), filepath.Join(tool.path, probe)} {
 				a.must(os.WriteFile(path, nil, 0o600))

@@ -15,6 +15,7 @@ func IsRestoreCommand(command string) bool {
 }
 
 // asyncOptionsPattern matches the option for the asynchronous mode, and the one that pgBackRest refuses without it.
+// The function push in filter.sh of package timelines has the same pattern.
 var asyncOptionsPattern = regexp.MustCompile(` --(archive-async(=\w+)?|spool-path[= ]('[^']*'|"[^"]*"|[^ ;&|<>()"']+))`)
 
 // SynchronousArchiveCommand returns an archive_command that archives the file that it is given, and no other. In its asynchronous

@@ -197,7 +197,7 @@ var (
 	// PostgreSQL log has the error, if any.
 	ArchiveStalled = define("archive_stalled", warning)
 
-	// The archive lacks WAL that the leader does not have or cannot archive.
+	// The archive lacks WAL from before the last leader change, and the leader cannot supply it.
 	// Remedy: Archive the named files from the former leader's `pg_wal` if they are still there. Otherwise take a new
 	// base backup now. The problem clears within five minutes if pgregent
 	// [recognizes the backup](docs/tasks/watch.md#gaps-in-the-wal-archive).
