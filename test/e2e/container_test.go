@@ -46,9 +46,15 @@ func TestPrivilegedContainer(t *testing.T) {
 	first := children(t, d.Cmd.Process.Pid)[0]
 	daemon := children(t, first)[0]
 
-	require.NoError(t, syscall.Kill(d.GuardPIDs()[0], syscall.SIGKILL))
+	guard := d.GuardPIDs()[0]
+	require.NoError(t, syscall.Kill(guard, syscall.SIGKILL))
+	// The old server outlives the signal for a moment, so only a child of the next guard counts.
+	rig.Eventually(t, 20*time.Second, "a new guard starts PostgreSQL", func() bool {
+		parent := rig.ParentPID(d.PostmasterPID())
+		return parent != guard && slices.Contains(d.GuardPIDs(), parent)
+	})
 	rig.Eventually(t, 20*time.Second, "the member is the leader again", func() bool {
-		return d.PostmasterPID() != 0 && d.IsPrimary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
+		return d.IsPrimary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
 	})
 
 	postmaster := d.PostmasterPID()
