@@ -392,7 +392,7 @@ func (m *machine) stopStandaloneServer(ctx context.Context, c *config.Config) er
 		m.printf("Stopping and masking %s. Clients are disconnected until pgregent has started PostgreSQL.", match[1])
 		// A masked unit has lost its ExecStop, so it is stopped first.
 		for _, verb := range []string{"stop", "mask"} {
-			if err := systemctl(ctx, verb, string(match[1])); err != nil {
+			if _, err := systemctl(ctx, verb, string(match[1])); err != nil {
 				return fmt.Errorf("%w; stop and mask the unit, then repeat this command", err)
 			}
 		}

@@ -23,7 +23,15 @@ const (
 // start starts the member through systemd and waits for it, or replaces this process by the daemon.
 func (m *machine) start(ctx context.Context, c *config.Config, announcement Announcement) error {
 	unit := "pgregent@" + m.options.Name
-	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && m.hasSystemdUnit(ctx, unit)
+	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && isSystemdRunning()
+	if useSystemd {
+		// A member that ran in the foreground because systemd was busy would keep its own unit from starting.
+		state, err := systemctl(ctx, "show", "--property=LoadState", unit)
+		if err != nil {
+			return fmt.Errorf("%w; repeat this command when systemd responds, or add --foreground", err)
+		}
+		useSystemd = !bytes.Contains(state, []byte("LoadState=not-found"))
+	}
 	switch {
 	case m.options.NoStart && useSystemd:
 		m.printf("To start the member, run: systemctl enable --now %s", unit)
@@ -35,7 +43,7 @@ func (m *machine) start(ctx context.Context, c *config.Config, announcement Anno
 		return m.execDaemon(announcement)
 	}
 	m.printf("Starting %s.", unit)
-	if err := systemctl(ctx, "enable", "--now", unit); err != nil {
+	if _, err := systemctl(ctx, "enable", "--now", unit); err != nil {
 		return fmt.Errorf("%w; see journalctl -u %s, then repeat this command", err, unit)
 	}
 	wait, cancel := context.WithTimeout(ctx, readyTimeout)
@@ -79,22 +87,20 @@ func (m *machine) foregroundCommandLine() string {
 	return command
 }
 
+// systemdRuntimeDir exists if the machine was booted with systemd; see sd_booted(3).
+var systemdRuntimeDir = "/run/systemd/system"
+
 func isSystemdRunning() bool {
-	_, err := os.Stat("/run/systemd/system")
+	_, err := os.Stat(systemdRuntimeDir)
 	return err == nil
 }
 
-// hasSystemdUnit reports whether systemd runs and knows the unit.
-func (m *machine) hasSystemdUnit(ctx context.Context, unit string) bool {
-	return isSystemdRunning() && systemctl(ctx, "cat", unit) == nil
-}
-
-func systemctl(ctx context.Context, args ...string) error {
+func systemctl(ctx context.Context, args ...string) (output []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, systemctlTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "systemctl", args...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", cmd, err, bytes.TrimSpace(out))
+	if output, err = cmd.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("%s: %w: %s", cmd, err, bytes.TrimSpace(output))
 	}
-	return nil
+	return output, nil
 }
