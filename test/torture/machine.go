@@ -43,7 +43,7 @@ type machine struct {
 	options *options
 	disk    disk
 
-	initPID atomic.Int64 // zero while the machine is off
+	initPID atomic.Int64 // zero while the machine is off or booting
 	exited  chan struct{}
 	boots   int
 }
@@ -138,8 +138,12 @@ func (m *machine) boot() error {
 		if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(name) != "systemd\n" {
 			return fmt.Errorf("%s has not booted", m)
 		}
+		// Other commands wait for basic.target, as logins do. At first, programs cannot even tell that systemd runs.
+		if _, err := m.outputIn(int64(pid), "systemctl", "is-active", "basic.target"); err != nil {
+			return err
+		}
 		m.initPID.Store(int64(pid))
-		return m.run("systemctl", "is-active", "basic.target")
+		return nil
 	})
 }
 
@@ -212,6 +216,11 @@ func (m *machine) output(args ...string) (string, error) {
 	if pid == 0 {
 		return "", fmt.Errorf("%s is off", m)
 	}
+	return m.outputIn(pid, args...)
+}
+
+// outputIn is like output, in the namespaces of the given init process.
+func (m *machine) outputIn(pid int64, args ...string) (string, error) {
 	// A shell waits for the command instead of nsenter, which suspends itself when its child is suspended. systemd briefly
 	// suspends all processes during a shutdown, and the machine could not turn off while nobody reaps the command.
 	enter := []string{"--all", "--target", strconv.FormatInt(pid, 10), "--no-fork", "sh", "-c", `"$@"; exit`, "sh",
