@@ -48,7 +48,7 @@ func TestPrivilegedContainer(t *testing.T) {
 
 	guard := d.GuardPIDs()[0]
 	require.NoError(t, syscall.Kill(guard, syscall.SIGKILL))
-	// The old server outlives the signal for a moment, so only a child of the next guard counts.
+	// PostgreSQL runs for a moment after its guard is killed, so wait for a postmaster whose parent is a new guard.
 	rig.Eventually(t, 20*time.Second, "a new guard starts PostgreSQL", func() bool {
 		parent := rig.ParentPID(d.PostmasterPID())
 		return parent != guard && slices.Contains(d.GuardPIDs(), parent)

@@ -138,7 +138,8 @@ func (m *machine) boot() error {
 		if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); string(name) != "systemd\n" {
 			return fmt.Errorf("%s has not booted", m)
 		}
-		// Other commands wait for basic.target, as logins do. At first, programs cannot even tell that systemd runs.
+		// The machine counts as on only after basic.target, which a login needs too. A command that ran earlier could find
+		// no systemd.
 		if _, err := m.outputIn(int64(pid), "systemctl", "is-active", "basic.target"); err != nil {
 			return err
 		}

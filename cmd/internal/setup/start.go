@@ -25,7 +25,7 @@ func (m *machine) start(ctx context.Context, c *config.Config, announcement Anno
 	unit := "pgregent@" + m.options.Name
 	useSystemd := m.system && m.account.name == defaultUser && !m.options.Foreground && isSystemdRunning()
 	if useSystemd {
-		// A member that ran in the foreground because systemd was busy would keep its own unit from starting.
+		// A failed query does not mean that the unit is missing. A member in the foreground would keep its unit from starting.
 		state, err := systemctl(ctx, "show", "--property=LoadState", unit)
 		if err != nil {
 			return fmt.Errorf("%w; repeat this command when systemd responds, or add --foreground", err)
