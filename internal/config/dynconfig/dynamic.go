@@ -16,6 +16,7 @@ type Dynamic struct {
 	PrimaryStopTimeout          time.Duration
 	SynchronousMode             string // "", "on", "quorum"
 	SynchronousModeStrict       bool
+	CommitHold                  bool // a commit whose wait for a standby is canceled goes on waiting
 	SynchronousNodeCount        int
 	SynchronousCrossSite        CrossSiteMode
 	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited

@@ -46,6 +46,7 @@ func Parse(raw map[string]any) Dynamic {
 		PrimaryStartTimeout:   p.timeoutSetting(300, "primary_start_timeout", "master_start_timeout"),
 		PrimaryStopTimeout:    p.timeoutSetting(0, "primary_stop_timeout", "master_stop_timeout"),
 		SynchronousModeStrict: p.boolSetting("synchronous_mode_strict"),
+		CommitHold:            p.boolSetting("commit_hold"),
 		FailsafeMode:          p.boolSetting("failsafe_mode"),
 		EarlyFailover:         raw["early_failover"] == nil || p.boolSetting("early_failover"),
 		PrewarmTimeout:        p.timeoutSetting(30, "prewarm_timeout"),

@@ -73,7 +73,7 @@ func Settings() []Setting {
 				"and so does each loss of the leadership within an hour of its return."},
 		{"early_failover", TypeBool, "on", false,
 			"With synchronous replication, fails over as soon as the leader's host is unreachable, without waiting " +
-				"for the lease to expire. Turn it off if clients must never read stale data from a partitioned former leader."},
+				"for the lease to expire."},
 		{keyLeaderSilenceTolerance, TypeDuration, "600ms", false,
 			"How long the leader's host may be silent before an early failover, from 100ms to 10s. A lower value shortens " +
 				"the outage, but a stall of that length then causes a failover. `pgregent check --verbose` shows the longest silence so far."},
@@ -126,6 +126,10 @@ func Settings() []Setting {
 				"wait for all synchronous standbys. With quorum, they wait for any synchronous_node_count of them."},
 		{"synchronous_mode_strict", TypeBool, "off", false,
 			"Blocks commits if no synchronous standby is available, instead of falling back to asynchronous replication."},
+		{"commit_hold", TypeBool, "off", false,
+			"A commit whose wait for a standby is canceled goes on waiting, instead of being reported as successful. The server " +
+				"then runs with no_new_privs, which breaks sudo in its commands, and PAM logins. A change takes effect when " +
+				"PostgreSQL restarts. New clusters start with it on."},
 		{"synchronous_node_count", TypeNumber, "1", false, "Number of standbys that must acknowledge each commit."},
 		{"synchronous_cross_site", TypeCrossSiteMode, "any", false,
 			"Which sites provide the synchronous standbys, relative to the leader's site. See docs/tasks/sites.md."},
