@@ -20,13 +20,21 @@ const problemsIntroduction = "A member reports [problems](../errors.md#problem-c
 
 // problemsPage returns the catalog of problems and findings. Each group of rows in package problemcode is a section.
 func problemsPage(root string) (string, error) {
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "internal/wire/problemcode/codes.go"), nil, parser.ParseComments)
+	paths, err := filepath.Glob(filepath.Join(root, "internal/wire/problemcode/codes*.go"))
 	if err != nil {
 		return "", err
 	}
+	var groups []ast.Decl
+	for _, path := range paths {
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ParseComments)
+		if err != nil {
+			return "", err
+		}
+		groups = append(groups, file.Decls...)
+	}
 	p := newPage("Codes of problems and findings")
 	p.writeText(problemsIntroduction)
-	for _, decl := range file.Decls {
+	for _, decl := range groups {
 		group := decl.(*ast.GenDecl)
 		p.writeText("\n## %s\n\n", strings.TrimSuffix(unwrapParagraphs(group.Doc), "."))
 		p.writeTableHeader("code", "severity", "meaning", "remedy")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -570,17 +571,23 @@ WARNING custom (pg2, pg3)
 
 // Every code of a finding has a valid severity and is produced by a test.
 func TestCodes(t *testing.T) {
-	source, err := os.ReadFile("../../wire/problemcode/codes.go")
+	paths, err := filepath.Glob("../../wire/problemcode/codes*.go")
 	require.NoError(t, err)
 	definition := regexp.MustCompile(`= define\w*\("(\w+)"`)
-	for _, code := range definition.FindAllStringSubmatch(string(source), -1) {
-		require.GreaterOrEqual(t, severityRank(severityOf(problem.Code(code[1]))), 0, code[1])
+	var findings string
+	for _, path := range paths {
+		source, err := os.ReadFile(path)
+		require.NoError(t, err)
+		for _, code := range definition.FindAllStringSubmatch(string(source), -1) {
+			require.GreaterOrEqual(t, severityRank(severityOf(problem.Code(code[1]))), 0, code[1])
+		}
+		_, rows, _ := strings.Cut(string(source), "\n// Findings ")
+		findings += rows
 	}
 	tested := "data_unverified checksums_off" // They need --deep, which these tables do not cover.
 	for _, test := range slices.Concat(evaluateTests, backupTests, indicatorTests) {
 		tested += " " + test.want
 	}
-	_, findings, _ := strings.Cut(string(source), "\n// Findings ")
 	codes := definition.FindAllStringSubmatch(findings, -1)
 	require.NotEmpty(t, codes)
 	for _, code := range codes {

@@ -48,7 +48,7 @@ func TestProblemCodes(t *testing.T) {
 	}
 
 	defined := map[string]bool{}
-	ast.Inspect(tr.code["internal/wire/problemcode/codes.go"], func(n ast.Node) bool {
+	checkRow := func(n ast.Node) bool {
 		if row, ok := n.(*ast.ValueSpec); ok {
 			code := literal(row.Values[0].(*ast.CallExpr).Args[0])
 			assert.Regexp(t, `^[a-z]+(_[a-z]+)*$`, code)
@@ -57,7 +57,12 @@ func TestProblemCodes(t *testing.T) {
 			defined[code] = true
 		}
 		return true
-	})
+	}
+	for path, file := range tr.code {
+		if strings.HasPrefix(path, "internal/wire/problemcode/codes") {
+			ast.Inspect(file, checkRow)
+		}
+	}
 	require.NotEmpty(t, defined)
 }
 

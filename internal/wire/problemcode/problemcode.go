@@ -1,7 +1,7 @@
 // Package problemcode is the table of the codes of members' problems and of the findings of `pgregent check`. Alerts and
 // scripts depend on the codes, so they never change.
 //
-// Each row in codes.go defines a code, its severity and whether it degrades a member. The comment of a row gives its
+// Each row in codes*.go defines a code, its severity and whether it degrades a member. The comment of a row gives its
 // meaning and, after "Remedy:", its general remedy, in Markdown. cmd/internal/docgen generates
 // docs/reference/problems.md from the table. The code that reports a problem adds the specific cause and remedy.
 package problemcode
