@@ -50,6 +50,6 @@ jobs:
         run: |
           tag=$GITHUB_REF_NAME prerelease=false
           if [[ $tag = *-* ]]; then prerelease=true; fi
-          notes=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/docs/releases/${tag%%-*}.md
+          notes=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$tag/CHANGELOG.md
           gh release create "$tag" --repo "$GITHUB_REPOSITORY" --verify-tag --prerelease="$prerelease" \
-            --title "pgregent $tag" --notes "See the [release notes]($notes)." ./*
+            --title "pgregent $tag" --notes "See the [changelog]($notes)." ./*
