@@ -11,7 +11,7 @@
 #
 # It is a race, which the script widens with idle sessions and a low priority for the postmaster, and tries up to ten times. What helps is
 # an immediate shutdown, or to suspend all sessions until each has been signaled. Exits with 1 when that changes.
-# usage: findings/fast-shutdown-reveals-waiting-commit.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/fast-shutdown-reveals-waiting-commit.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -56,5 +56,5 @@ for try in $(seq 10); do
 		exit 0
 	fi
 done
-echo "this finding is out of date"
+echo "the behavior has changed"
 exit 1

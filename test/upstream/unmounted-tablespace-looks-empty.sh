@@ -6,7 +6,7 @@
 #   2. pg_basebackup succeeds, and pg_verifybackup accepts the backup, although it lacks every table of the tablespace;
 #   3. WAL replay recreates the tablespace's directories in the mount point, after which it looks mounted.
 # Check for the PG_<version>_<catalog version> directory before the server starts. Exits with 1 if this behavior changes.
-# usage: findings/unmounted-tablespace-looks-empty.sh    (Debian 12 on amd64 or arm64)
+# usage: test/upstream/unmounted-tablespace-looks-empty.sh    (Debian 12 on amd64 or arm64)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
@@ -18,7 +18,7 @@ cleanup() {
 	rm -rf "$d"
 }
 trap cleanup EXIT
-trap 'echo "this finding is out of date (line $LINENO)"' ERR
+trap 'echo "the behavior has changed (line $LINENO)"' ERR
 for p in "postgresql-15=$version" "postgresql-client-15=$version" libpq5; do
 	apt-get -q download "$p" >/dev/null
 done

@@ -9,7 +9,7 @@
 #     in use: unreserved|wal_removed|t
 #
 # Monitoring that looks for wal_status = 'lost' misses this slot, although it is still invalid. Exits with 1 when that changes.
-# usage: findings/invalidated-slot-looks-unreserved.sh    (Linux with micromamba)
+# usage: test/upstream/invalidated-slot-looks-unreserved.sh    (Linux with micromamba)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -45,6 +45,6 @@ for _ in $(seq 60); do
 done
 echo "in use: $after"
 if [ "$before $after" != "lost|wal_removed|f unreserved|wal_removed|t" ]; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

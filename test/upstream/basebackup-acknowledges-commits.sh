@@ -10,7 +10,7 @@
 # So commits come through while no standby exists. If the backup is given up, or the primary lost, nobody has them. The same holds for a list of names when
 # the backup's connection string gives one of them as application_name, as one does who reuses a standby's primary_conninfo. Name the standbys instead of
 # '*', and give a backup a name of its own. Exits with 1 when that changes.
-# usage: findings/basebackup-acknowledges-commits.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/basebackup-acknowledges-commits.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
@@ -56,6 +56,6 @@ commits "a backup is under way" | tee during
 sql "SELECT application_name, state, sync_state FROM pg_stat_replication WHERE state = 'streaming'"
 kill -0 "$backup" || { echo "the backup ended too early"; exit 1; }
 if ! grep -q "waits" before || ! grep -q "acknowledged" during; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

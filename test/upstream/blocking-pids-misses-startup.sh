@@ -11,7 +11,7 @@
 #     holders in pg_locks: 1
 #
 # Exits with 1 when that changes.
-# usage: findings/blocking-pids-misses-startup.sh    (Debian 12 on amd64 or arm64)
+# usage: test/upstream/blocking-pids-misses-startup.sh    (Debian 12 on amd64 or arm64)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"

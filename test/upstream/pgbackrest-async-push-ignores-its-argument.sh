@@ -10,12 +10,12 @@
 #
 # With PGBACKREST_ARCHIVE_ASYNC=n, the same call archives the first segment. So a program that calls archive_command itself, for example for
 # the WAL of a failed primary, must turn the mode off. Exits with 1 when that changes.
-# usage: findings/pgbackrest-async-push-ignores-its-argument.sh    (Debian 12)
+# usage: test/upstream/pgbackrest-async-push-ignores-its-argument.sh    (Debian 12)
 set -euo pipefail
 version=2.60.0
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
-suite_root=$(realpath "$(dirname "$0")/../.ci/suite-root.sh")
+suite_root=$(realpath "$(dirname "$0")/../../.ci/suite-root.sh")
 d=$(mktemp -d)
 cd "$d"
 end() {

@@ -73,4 +73,4 @@ got=$(go run .)
 echo "$got"
 [ "$got" = "request 1: by itself <nil>
 request 2: by itself dns: bad signature, after request 1 <nil>
-request 3: by itself dns: bad signature, after request 2 <nil>" ] || { echo "the behaviour has changed" >&2; exit 1; }
+request 3: by itself dns: bad signature, after request 2 <nil>" ] || { echo "the behavior has changed" >&2; exit 1; }

@@ -13,7 +13,7 @@
 #     1: changed
 #
 # Exits with 1 when that changes.
-# usage: findings/autogroup-takes-one-change-in-100-ms.sh    (as root, on a machine with autogroups; it runs as the user nobody)
+# usage: test/upstream/autogroup-takes-one-change-in-100-ms.sh    (as root, on a machine with autogroups; it runs as the user nobody)
 set -euo pipefail
 [ "$(cat /proc/sys/kernel/sched_autogroup_enabled)" = 1 ] || { echo "autogroups are off here"; exit 2; }
 uname -r
@@ -32,4 +32,4 @@ seen=$(
 echo "$seen"
 [ "$seen" = "0: changed
 0: Resource temporarily unavailable
-1: changed" ] || { echo "this finding is out of date"; exit 1; }
+1: changed" ] || { echo "the behavior has changed"; exit 1; }

@@ -9,7 +9,7 @@
 #     FATAL:  pg_hba.conf rejects connection for host "[local]", user "postgres", database "template1", no encryption
 #
 # What helps: in that state, no row of pg_file_settings is marked as applied. Exits with 1 when that changes.
-# usage: findings/reload-time-misses-hba.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/reload-time-misses-hba.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -42,6 +42,6 @@ unchanged=$(sql "SELECT pg_conf_load_time() = '$before'")
 printf '%s\n' "load time unchanged: $unchanged" "$refusal"
 if [ "$unchanged" != t ] || [ -z "$refusal" ] || ! grep -q 'no changes were applied' log ||
 	[ "$(sql "SELECT count(*) FROM pg_file_settings WHERE applied")" != 0 ]; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

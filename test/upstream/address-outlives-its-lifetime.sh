@@ -14,10 +14,10 @@
 # On 6.12 it was 0.2 s for IPv4, whose work was not deferrable then. Without "nowatchdog" it was up to 1.5 s: the lockup detector wakes each processor
 # every 4 s. Many virtual machines have none.
 # Exits with 1 when the addresses go in time.
-# usage: findings/address-outlives-its-lifetime.sh [PACKAGE]    (Debian on amd64 with gcc, python3 and qemu-system-x86; PACKAGE is a kernel of Debian sid; takes up to half an hour)
+# usage: test/upstream/address-outlives-its-lifetime.sh [PACKAGE]    (Debian on amd64 with gcc, python3 and qemu-system-x86; PACKAGE is a kernel of Debian sid; takes up to half an hour)
 set -euo pipefail
 package=${1:-linux-binary-7.2.13+deb14-cloud-amd64}
-unpack=$(realpath "$(dirname "$0")/../.ci/suite-root.sh")
+unpack=$(realpath "$(dirname "$0")/../../.ci/suite-root.sh")
 d=$(mktemp -d)
 trap 'rm -rf "$d"' EXIT
 cd "$d"
@@ -115,4 +115,4 @@ with open("initrd", "wb") as f:
 PY
 timeout 3600 ${QEMU:-qemu-system-x86_64} -accel tcg -cpu max -smp 4 -m 256 -display none -no-reboot -serial stdio -monitor none -kernel "$kernel" -initrd initrd \
 	-append "console=ttyS0 quiet rdinit=/init panic=1 nowatchdog tsc=reliable" | sed -u 's/\r$//' | tee seen
-awk '/ gone /{if ($3 > 5) late++} END{exit !late}' seen || { echo "this finding is out of date"; exit 1; }
+awk '/ gone /{if ($3 > 5) late++} END{exit !late}' seen || { echo "the behavior has changed"; exit 1; }

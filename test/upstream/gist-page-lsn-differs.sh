@@ -8,7 +8,7 @@
 #     gist   primary 0/1        standby 0/311F950
 #
 # Exits with 1 when that changes.
-# usage: findings/gist-page-lsn-differs.sh    (Linux with micromamba)
+# usage: test/upstream/gist-page-lsn-differs.sh    (Linux with micromamba)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -36,6 +36,6 @@ sql 6001 "CREATE INDEX btree ON t (i); CREATE INDEX gist ON t USING gist (p)"
 lsn() { sql "$1" "SELECT lsn FROM page_header(get_raw_page('$2', 1))"; }
 for index in btree gist; do echo "$index  primary $(lsn 6001 $index)  standby $(lsn 6002 $index)"; done
 if [ "$(lsn 6001 btree)" != "$(lsn 6002 btree)" ] || [ "$(lsn 6001 gist)" != 0/1 ] || [ "$(lsn 6002 gist)" = 0/1 ]; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

@@ -10,7 +10,7 @@
 #
 # The copy keeps its restart_lsn for as long as this lasts. What helps is a promotion, or to remove pg_replslot/l while the server is stopped. So drop such slots
 # before the primary becomes a standby, and wait until the copies are gone. Exits with 1 when that changes.
-# usage: findings/synced-slot-stays.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/synced-slot-stays.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -56,6 +56,6 @@ sql 6002 "SELECT pg_sync_replication_slots()" | tee sync
 sql 6002 "SELECT pg_drop_replication_slot('l')" | tee drop
 echo "left on the standby: $(sql 6002 "SELECT slot_name, restart_lsn FROM pg_replication_slots")"
 if ! grep -q "from a standby" sync || ! grep -q "cannot drop" drop || [ -z "$(sql 6002 "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'l'")" ]; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

@@ -23,7 +23,7 @@
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-"$(dirname "$0")/../.ci/suite-root.sh" -n forky "$dir/root" patroni >/dev/null
+"$(dirname "$0")/../../.ci/suite-root.sh" -n forky "$dir/root" patroni >/dev/null
 got=$(PYTHONPATH="$dir/root/usr/lib/python3/dist-packages" /usr/bin/python3 - <<'P'
 from patroni.quorum import QuorumStateResolver
 from patroni.version import __version__
@@ -35,4 +35,4 @@ for kind, leader, number, names in steps:
 P
 )
 echo "$got"
-[ "$got" = "$(printf "4.1.5\nsync 1 ['b']\nquorum 0 ['b']")" ] || { echo "the behaviour has changed" >&2; exit 1; }
+[ "$got" = "$(printf "4.1.5\nsync 1 ['b']\nquorum 0 ['b']")" ] || { echo "the behavior has changed" >&2; exit 1; }

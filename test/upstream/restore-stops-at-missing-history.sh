@@ -12,7 +12,7 @@
 #
 # The restored server is a primary, on a new timeline 2, whose history file then takes the free name in the archive. Its log has not one warning.
 # Exits with 1 when that changes.
-# usage: findings/restore-stops-at-missing-history.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/restore-stops-at-missing-history.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
@@ -72,4 +72,4 @@ content="SELECT string_agg(line, ', ') FROM (SELECT concat(timeline, ': ', count
 seen=$(sql 6012 "$content")
 echo "restored: $seen"
 grep -c WARNING restored.log || true
-[ "$seen" = "1: 1000" ] || { echo "this finding is out of date"; exit 1; }
+[ "$seen" = "1: 1000" ] || { echo "the behavior has changed"; exit 1; }

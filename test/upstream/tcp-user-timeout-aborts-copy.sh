@@ -10,7 +10,7 @@
 #     without the timeout:  COPY 400000
 #
 # So do not set it for bulk loads, nor in a proxy. Exits with 1 when that changes.
-# usage: findings/tcp-user-timeout-aborts-copy.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/tcp-user-timeout-aborts-copy.sh    (Linux with micromamba, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
@@ -40,6 +40,6 @@ without=$(load tcp_user_timeout=0)
 echo "with the timeout:     $with"
 echo "without the timeout:  $without"
 if [[ $with == COPY* || $without != "COPY 400000" ]]; then
-	echo "this finding is out of date"
+	echo "the behavior has changed"
 	exit 1
 fi

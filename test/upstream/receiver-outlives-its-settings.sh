@@ -12,7 +12,7 @@
 #     a synchronous commit, five seconds later: acknowledged
 #
 # Exits with 1 when that changes.
-# usage: findings/receiver-outlives-its-settings.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/receiver-outlives-its-settings.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
@@ -54,7 +54,7 @@ echo "primary_conninfo is '$(sql 6002 "SHOW primary_conninfo")'"
 sql 6002 "SELECT pg_sleep(5)" >/dev/null
 if ! PGOPTIONS='-c statement_timeout=5s' sql 6001 "INSERT INTO t VALUES (1)" 2>err || [ -s err ]; then
 	cat err
-	echo "nobody has acknowledged the commit: this finding is out of date"
+	echo "nobody has acknowledged the commit: the behavior has changed"
 	exit 1
 fi
 echo "a synchronous commit, five seconds later: acknowledged"

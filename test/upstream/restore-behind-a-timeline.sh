@@ -14,7 +14,7 @@
 #
 # The standby answers queries, and its log complains only of WAL that is not there yet. So after such a restore every other server needs a new
 # base backup, also one that is behind. Exits with 1 when that changes.
-# usage: findings/restore-behind-a-timeline.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
+# usage: test/upstream/restore-behind-a-timeline.sh    (Debian 12 on amd64 or arm64, as a user that PostgreSQL accepts: not root)
 set -euo pipefail
 version=15.18-0+deb12u1
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
@@ -77,7 +77,7 @@ touch behind/standby.signal
 start behind
 content="SELECT string_agg(line, ', ') FROM (SELECT concat(what, ' ', count(*)) AS line FROM t GROUP BY what ORDER BY what) s"
 if ! await 6003 "SELECT count(*) > 0 FROM t WHERE what = 'undone'"; then
-	echo "the standby has: $(sql 6003 "$content"): this finding is out of date"
+	echo "the standby has: $(sql 6003 "$content"): the behavior has changed"
 	exit 1
 fi
 echo "primary: $(sql 6002 "$content")"

@@ -11,13 +11,13 @@
 #     before expire: 1 row        after expire: 0 rows, and no error
 #
 # Exits with 1 when that changes.
-# usage: findings/pgbackrest-expires-wal-after-reversed-upgrade.sh    (Debian 12)
+# usage: test/upstream/pgbackrest-expires-wal-after-reversed-upgrade.sh    (Debian 12)
 set -euo pipefail
 shopt -s inherit_errexit
 version=2.60.0
 [ "$(id -u)" != 0 ] || exec setpriv --reuid=65534 --regid=65534 --clear-groups env HOME=/tmp bash "$(realpath "$0")"
 
-suite_root=$(realpath "$(dirname "$0")/../.ci/suite-root.sh")
+suite_root=$(realpath "$(dirname "$0")/../../.ci/suite-root.sh")
 d=$(mktemp -d)
 cd "$d"
 end() {
@@ -85,4 +85,4 @@ before=$(recover before)
 pgbackrest expire
 after=$(recover after)
 echo "rows before expire: $before, after expire: $after"
-[ "$before $after" = "1 0" ] || { echo "this finding is out of date"; exit 1; }
+[ "$before $after" = "1 0" ] || { echo "the behavior has changed"; exit 1; }
