@@ -49,7 +49,13 @@ contents:
 - {src: bin/package/zsh, dst: /usr/share/zsh/site-functions/_pgregent, packager: rpm, file_info: {mode: 0644}}
 - {dst: /usr/share/doc/pgregent, type: dir, file_info: {mode: 0755}}
 - {src: LICENSE, dst: /usr/share/doc/pgregent/copyright, file_info: {mode: 0644}}
+# The documentation, with every file that it links to.
 - {src: README.md, dst: /usr/share/doc/pgregent/README.md, file_info: {mode: 0644}}
+- {src: ARCHITECTURE.md, dst: /usr/share/doc/pgregent/ARCHITECTURE.md, file_info: {mode: 0644}}
+- {src: CHANGELOG.md, dst: /usr/share/doc/pgregent/CHANGELOG.md, file_info: {mode: 0644}}
+- {src: CONTRIBUTING.md, dst: /usr/share/doc/pgregent/CONTRIBUTING.md, file_info: {mode: 0644}}
+- {src: LICENSE, dst: /usr/share/doc/pgregent/LICENSE, file_info: {mode: 0644}}
+- {src: .ci/acceptance-failures, dst: /usr/share/doc/pgregent/.ci/acceptance-failures, file_info: {mode: 0644}}
 - {src: SECURITY.md, dst: /usr/share/doc/pgregent/SECURITY.md, file_info: {mode: 0644}}
 - {src: bin/package/docs, dst: /usr/share/doc/pgregent/docs, type: tree}
 - {src: bin/package/sbom.cdx.json, dst: /usr/share/doc/pgregent/sbom.cdx.json, file_info: {mode: 0644}}
