@@ -55,6 +55,7 @@ func (n *updater) sendSigned(ctx context.Context, server string, m *dns.Msg) (*d
 
 // exchange uses a new connection for each message, because the library would sign a second message as a continuation of
 // the first.
+// See test/upstream/miekg-dns-second-signed-request.sh.
 func (n *updater) exchange(ctx context.Context, network, server string, m *dns.Msg) (*dns.Msg, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

@@ -11,7 +11,7 @@
 // leader.
 //
 // The kernel is the fallback if the guard is killed too: each lease renewal gives the address a lifetime that expires
-// with the lease. An idle host may remove the address minutes late (findings/address-outlives-its-lifetime.sh). While
+// with the lease. An idle host may remove the address minutes late (test/upstream/address-outlives-its-lifetime.sh). While
 // the cluster is paused, the address does not expire.
 //
 // Neighbors are notified immediately by a gratuitous ARP or an unsolicited neighbor advertisement.

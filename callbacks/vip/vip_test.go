@@ -201,7 +201,7 @@ func TestAddressMoves(t *testing.T) {
 			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(3 * time.Second)})
 			ends := time.Now().Add(3 * time.Second)
 			until(t, time.Minute, "the address expires", func() bool { return client.responder(ip) == "" })
-			// An idle host removes the address late (findings/address-outlives-its-lifetime.sh), so the delay is not
+			// An idle host removes the address late (test/upstream/address-outlives-its-lifetime.sh), so the delay is not
 			// asserted.
 			t.Logf("without agent and guard, the address expired %v after the lease", time.Since(ends))
 

@@ -23,9 +23,6 @@ func TestCommandsInDocs(t *testing.T) {
 	inline := regexp.MustCompile("`pgregent ([^`]+)`")
 	seen := 0
 	for _, file := range files {
-		if strings.Contains(file, "decisions") {
-			continue
-		}
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		for _, m := range block.FindAllSubmatch(text, -1) {

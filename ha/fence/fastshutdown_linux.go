@@ -23,6 +23,7 @@ type fastShutdown struct {
 // makes its rows visible, so a session that has not been signaled yet could read rows that a failover loses (hazard
 // B4). The sessions are therefore suspended first, and resume only when SIGTERM is pending in all of them and the
 // postmaster has dealt with those that were still logging in. A session handles the signal before it reads another row.
+// See test/upstream/fast-shutdown-reveals-waiting-commit.sh.
 //
 // If the guard dies or blocks meanwhile, the argument of freezeSessions applies. It does not hold for an adopted server,
 // which is only signaled.

@@ -36,6 +36,7 @@ func setNice(nice int) {
 	go func() {
 		// The kernel accepts one such change per 100 ms system-wide, and a newly started agent starts its guard right
 		// away.
+		// See test/upstream/autogroup-takes-one-change-in-100-ms.sh.
 		for range 20 {
 			err := os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(nice)), 0)
 			if !errors.Is(err, unix.EAGAIN) {

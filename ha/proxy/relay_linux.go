@@ -191,6 +191,7 @@ func (l *eventLoop) supervise(ctx context.Context) {
 // abortUnresponsive resets the sessions whose data has not been acknowledged for timeout. TCP sends no keepalives on
 // such a connection, and retransmits for 15 minutes. TCP_USER_TIMEOUT is no remedy, because it also disconnects a live
 // peer that does not read for that long, such as a server whose COPY waits for a lock.
+// See test/upstream/tcp-user-timeout-aborts-copy.sh.
 func (l *eventLoop) abortUnresponsive(timeout time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

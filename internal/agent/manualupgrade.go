@@ -19,7 +19,7 @@ import (
 )
 
 // This file lets other tools run pg_upgrade while the cluster is paused or, on Kubernetes, shut down. Package policy has
-// the decisions, and docs/internals/decisions/2026-12-26-upgrades-by-other-tools.md the reasons.
+// the decisions, and docs/internals/design.md#upgrades-by-other-tools the reasons.
 
 // standbySignalTimeout limits the creation or removal of standby.signal.
 const standbySignalTimeout = 10 * time.Second

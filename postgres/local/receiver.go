@@ -98,6 +98,7 @@ const receiverPIDsSQL = `SELECT string_agg(pid::text, ' ') FROM pg_stat_activity
 
 // terminateReceivers terminates the WAL receivers. The startup process would do so only after replaying all received WAL.
 // pids are those that PostgreSQL reports, which are not the agent's if it runs in a PID namespace.
+// See test/upstream/receiver-outlives-its-settings.sh.
 func (s *Server) terminateReceivers(pids []string) {
 	for _, c := range s.dir.ServerProcesses() {
 		if slices.Contains(pids, strconv.Itoa(c.InnerPID)) {

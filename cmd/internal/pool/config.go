@@ -211,7 +211,7 @@ func (p *Pool) DriverSettings() (text string) {
 	for _, driver := range []struct{ name, settings, withoutNamedStatements string }{
 		{"libpq", keywords, ""},
 		{"pgx", keywords, " default_query_exec_mode=cache_describe"},
-		{"lib/pq", keywords + " binary_parameters=yes", ""}, // findings/libpq-go-runs-anothers-statement.sh
+		{"lib/pq", keywords + " binary_parameters=yes", ""}, // docs/tasks/pool.md gives the reason
 		{"jdbc", "jdbc:" + url, "&prepareThreshold=0"},
 		{"node-postgres", url, ""},
 		{"psycopg3", url, " (and pass prepare_threshold=None to connect)"},

@@ -415,6 +415,7 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	o := s.localPlanner()
 	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
 	// replica, after the leader has dropped it.
+	// See test/upstream/synced-slot-stays.sh.
 	left := s.Server.Version >= 170000 && s.Server.Role == postgres.RoleReplica &&
 		slices.ContainsFunc(s.Server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
 	out.Feedback = o.needsHotStandbyFeedback() || left

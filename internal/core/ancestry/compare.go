@@ -56,6 +56,7 @@ func Compare(local, remote Branch) (Relation, wal.Position) {
 // 0/5000000, 2 ended at 0/3000000", PostgreSQL trusts the first entry. A primary then sends a lagging standby its
 // remaining WAL of timeline 1 past 0/3000000, which the restore undid, and pg_rewind rewinds a former primary of
 // timeline 1 only to 0/5000000.
+// See test/upstream/restore-behind-a-timeline.sh.
 func lacksLatestRestore(b Branch, h wal.History) bool {
 	r := h.Restored
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {

@@ -12,7 +12,7 @@ import (
 // A restore in place prepares a new timeline in copies next to the members' data directories. It has one commit point: the
 // transaction of CommitRestore, which renews the lease and records that timeline as the cluster's latest promotion. Before
 // it, all other rules apply to the old data, including failover. After it, the old data has left the lineage and cannot
-// become the leader, and an installed copy is an ordinary stopped member. docs/internals/decisions/2026-12-29-restore-in-place.md
+// become the leader, and an installed copy is an ordinary stopped member. docs/internals/design.md#restore-in-place
 // gives the safety argument.
 //
 // This file holds the rules that take control of a member's PostgreSQL. Those of restoresupervise.go run concurrently

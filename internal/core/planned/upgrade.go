@@ -11,7 +11,7 @@ import (
 
 // A major upgrade has one commit point: the transaction of CommitUpgrade, which renews the lease and replaces the system
 // identifier in the initialize key. Before it, the cluster is on the old version and all other rules apply, including
-// failover. After it, the cluster is on the new version. docs/internals/decisions/2026-12-26-major-upgrade.md gives the safety
+// failover. After it, the cluster is on the new version. docs/internals/design.md#major-upgrades gives the safety
 // argument.
 //
 // This file holds the rules that take control of a member's PostgreSQL. Those of upgradesupervise.go run concurrently

@@ -7,7 +7,7 @@ import (
 // Tools that upgrade a Patroni cluster pause it, stop the primary, run pg_upgrade, and delete the initialize key or all
 // keys. pg_upgrade creates a new database system, with another system identifier, on timeline 1. Without any keys, the
 // upgraded data is adopted like any other (see adoptExistingData). The rules here cover the keys that remain, and the
-// members that still have the old version. docs/internals/decisions/2026-12-26-upgrades-by-other-tools.md has the reasons.
+// members that still have the old version. docs/internals/design.md#upgrades-by-other-tools has the reasons.
 
 // dcsDescribesOtherSystem reports whether the initialize key was deleted, and the remaining keys describe another database
 // system than the local one.

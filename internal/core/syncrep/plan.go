@@ -53,6 +53,7 @@ func (p *planner) fail(format string, args ...any) {
 // planSyncKeyChange plans a change of the `sync` key. A standby that was just made synchronous may lack earlier commits.
 // While too few standbys are confirmed to have them all, an election must involve more voters, or its winner could lack
 // one. If pending is true, the shortfall is therefore added to quorum.
+// See test/upstream/patroni-quorum-counts-unconfirmed.sh.
 func (p *planner) planSyncKeyChange(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):

@@ -36,7 +36,7 @@ const (
 )
 
 // caStep implements a CAStep. Progress is not recorded anywhere: a TLS handshake shows it. See
-// docs/internals/decisions/2026-12-26-cluster-ca.md.
+// docs/internals/design.md#the-clusters-ca.
 type caStep struct {
 	name  CAStep
 	apply func(pki.Dir, pki.CAReplacement) error

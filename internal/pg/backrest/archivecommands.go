@@ -20,6 +20,7 @@ var asyncOptionsPattern = regexp.MustCompile(` --(archive-async(=\w+)?|spool-pat
 
 // SynchronousArchiveCommand returns an archive_command that archives the file that it is given, and no other. In its asynchronous
 // mode, pgBackRest instead archives all files that are marked as ready, and fails for any other. Other programs are not affected.
+// See test/upstream/pgbackrest-async-push-ignores-its-argument.sh.
 func SynchronousArchiveCommand(command string) string {
 	return "export PGBACKREST_ARCHIVE_ASYNC=n; " + asyncOptionsPattern.ReplaceAllString(command, "")
 }

@@ -3,7 +3,7 @@
 //
 // Each member has one certificate, which it uses as a server and as a client of etcd, the REST API and PostgreSQL. Every
 // data member holds the CA's key, so any of them can issue certificates. A witness holds only its own key. See
-// docs/internals/decisions/2026-12-26-cluster-ca.md.
+// docs/internals/design.md#the-clusters-ca.
 package pki
 
 import (

@@ -63,7 +63,7 @@ type Config struct {
 
 // Keeper is a member's [Source]. It accepts the newest authentic settings that it finds in the DCS or on another member,
 // and repairs the DCS if that has older ones. It makes no requests while nothing changes. See
-// docs/internals/decisions/2026-12-29-protected-settings.md.
+// docs/internals/design.md#protected-settings.
 type Keeper struct {
 	config Config
 	wake   chan struct{}

@@ -65,6 +65,7 @@ func (r *repository) Expire(ctx context.Context, labels []string) error {
 
 // expireWAL does not use pgBackRest's retention, which treats each directory of the archive separately. After a reversed
 // upgrade, that would remove WAL from the latest directory that the backups in the first one need.
+// See test/upstream/pgbackrest-expires-wal-after-reversed-upgrade.sh.
 func (r *repository) expireWAL(ctx context.Context, info backrest.Stanza) error {
 	files, err := r.list(ctx, archiveRoot)
 	if err != nil {

@@ -204,7 +204,7 @@ func (f *testbed) loseLeader() {
 	if len(f.absent) > 0 && old.IsPatroni() {
 		// The other members followed the sync key, which only Patroni had written.
 		f.t.Logf("Patroni lost %d rows by promoting a standby that lacked them: see %s",
-			len(f.absent), "findings/patroni-quorum-counts-unconfirmed.sh")
+			len(f.absent), "test/upstream/patroni-quorum-counts-unconfirmed.sh")
 		f.acceptLoss()
 	}
 }

@@ -1,6 +1,6 @@
 // The Consul server that tests start, pinned; .ci/consul.sh builds it. The folder is called testdata so that the module stays
 // out of the workspace: its 200 modules, of 2023, would take part in choosing the versions of all others. Why this version:
-// docs/internals/decisions/2026-11-25-consul-server.md.
+// test/servers/README.md.
 module github.com/pgregent/pgregent/test/servers/consul
 
 go 1.26.0

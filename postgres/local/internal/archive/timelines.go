@@ -70,6 +70,7 @@ func (a *Archiver) SkipUsedTimelineNumbers(ctx context.Context, current, minimum
 
 // QueueSkippedTimelines asks PostgreSQL to archive the placeholders between the timelines current and minimum. A restore to the latest
 // timeline stops at the first missing history file, so they must precede the WAL of the new timeline.
+// See test/upstream/restore-stops-at-missing-history.sh.
 //
 // Call it before a promotion, and again after a successful one. With archive_mode = always they are queued only then: a standby
 // would archive them at once, and recovery fails if the newest history file in the archive is a placeholder.

@@ -226,6 +226,7 @@ func (cl *Cloner) runBasebackup(ctx context.Context, from postgres.Source, dir s
 	defer remove()
 	// Do not use the member's name. pg_basebackup's WAL streamer reports its flush position, and would acknowledge
 	// commits for a standby that does not exist yet and may never exist.
+	// See test/upstream/basebackup-acknowledges-commits.sh.
 	info := cl.client.CopyConnInfo(pgclient.Replication, from).With("application_name", "pg_basebackup")
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String(),
 		"--label=pgregent clone"}

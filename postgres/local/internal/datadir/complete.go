@@ -14,6 +14,7 @@ import (
 // A data directory is incomplete when a part of it that lives on another file system is unavailable, usually because
 // that file system is not mounted. PostgreSQL starts without a tablespace and only logs it. Replay then creates the
 // missing directories in the mount point, and pg_basebackup and pg_rewind take the tablespace for empty (hazard D8).
+// See test/upstream/unmounted-tablespace-looks-empty.sh.
 
 // dropTablespaceDelay is the time allowed for DROP TABLESPACE to remove the link after it has removed the directory.
 const dropTablespaceDelay = 200 * time.Millisecond

@@ -99,6 +99,7 @@ func Prepare(ctx context.Context, conn *pgconn.PgConn, name, sql string) error {
 // conflicts PostgreSQL does not name the cause, so the statement selects every session that could be it: those with a
 // snapshot for a snapshot conflict, and those in a transaction for a buffer pin or tablespace conflict. Idle sessions
 // are never affected.
+// See test/upstream/blocking-pids-misses-startup.sh.
 const ReplayBlockersSQL = `SELECT a.pid, a.usename, a.datname, a.application_name, host(a.client_addr) AS client, a.xact_start,
 		startup.wait_event, startup.wait_event_type
 	FROM pg_stat_activity startup, pg_stat_activity a

@@ -30,6 +30,7 @@ const (
 // hbaLoadSQL returns an hbaLoad. A line that prevents loading has no type; the column error also holds mere warnings. PostgreSQL
 // does not load a file without rules either. It rejects postgresql.conf as a whole for a syntax error or an unknown parameter, and
 // then no setting is marked as applied. A file that has changed since the last load may have had such an error.
+// See test/upstream/reload-time-misses-hba.sh.
 const hbaLoadSQL = `SELECT json_build_object('Path', current_setting('hba_file'), 'At', pg_conf_load_time(),
 	'IsReload', pg_conf_load_time() > pg_postmaster_start_time(),
 	'IsValid', (SELECT coalesce(bool_and(type IS NOT NULL), false) FROM pg_hba_file_rules),

@@ -13,6 +13,7 @@ import (
 // WALStatusSQL is the wal_status of the row s of pg_replication_slots, corrected for an invalidated slot that is in use.
 // PostgreSQL 17 lets a standby stream through such a slot, and calls it unreserved. It retains no WAL, and in
 // synchronized_standby_slots it blocks logical consumers forever.
+// See test/upstream/invalidated-slot-looks-unreserved.sh.
 const WALStatusSQL = `CASE WHEN wal_status = 'unreserved' AND to_jsonb(s)->>'invalidation_reason' IS NOT NULL
 	THEN 'lost' ELSE wal_status END`
 

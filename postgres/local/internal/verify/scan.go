@@ -81,6 +81,7 @@ func (r *verificationRun) scanChunk(ctx context.Context, rel relation, first uin
 func (r *verificationRun) mustBeOnDisk(lsn wal.LSN) bool {
 	// The primary writes the pages of a new GiST index with this placeholder and logs them afterwards. It says nothing about
 	// their age, and a standby may have them only in shared buffers.
+	// See test/upstream/gist-page-lsn-differs.sh.
 	const gistBuildLSN = 1
 	return lsn > gistBuildLSN && lsn <= r.result.Horizon
 }
