@@ -18,9 +18,17 @@ type Slot struct {
 	// Database and Plugin are set for a logical slot.
 	Database, Plugin string
 	Confirmed        wal.LSN // confirmed_flush_lsn
+	// Failover reports whether the slot has the failover property of PostgreSQL 17 and later.
+	Failover bool
 	// Unready explains why a consumer could lose changes if it resumed here after a promotion. It is empty if the slot
 	// is ready for failover.
 	Unready string
+}
+
+// IsPlaceholder reports whether the slot only occupies its name: it is a physical slot that has never reserved WAL. In the
+// place of a logical slot, it gives an error both to a consumer that resumes and to one that creates a missing slot.
+func (s Slot) IsPlaceholder() bool {
+	return s.Type == "physical" && s.RestartLSN == 0 && s.WALStatus == ""
 }
 
 // ArchiveSlot is the name of the physical slot that retains unarchived WAL across a promotion. It has no consumer, so
@@ -36,6 +44,9 @@ type DesiredSlot struct {
 	// Used reports whether a consumer is expected to connect to this slot on this server. The consumer then advances
 	// the slot itself, and needs the WAL that the slot retains.
 	Used bool
+	// Undeclared marks a logical slot that its consumer has created on the primary. A replica keeps a copy of it. A primary
+	// never creates it, because the consumer of a new slot would skip changes.
+	Undeclared bool
 }
 
 // Logical reports whether it is a logical slot.

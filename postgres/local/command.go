@@ -92,6 +92,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 			return postgres.Command{}, err
 		}
 	}
+	if parameters, err = s.slots.RaiseForStoredSlots(parameters); err != nil {
+		return postgres.Command{}, err
+	}
 	s.serverLog.MarkServerStart(role)
 	return postgres.Command{Path: s.programs.Paths()["postgres"],
 		Args: s.conf.PostmasterArgs(s.cfg.DataDir, s.dir.ConfigFile(), parameters), Env: env, Dir: s.cfg.DataDir,

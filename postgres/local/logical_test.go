@@ -180,14 +180,13 @@ func TestLogicalSlotSynced(t *testing.T) {
 				state[syncedAt] != 0 || state[syncedAt+1] != 1 {
 				t.Errorf("the file of a slot has the format %d, %d bytes, and ends with % x", v, len(state), state[190:])
 			}
-			if same, err := slots.ClearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
+			if same, err := slots.StateForReplica(state, false); err != nil || !slices.Equal(same, state) {
 				t.Errorf("checksum mismatch: %v\n% x\n% x", err, state[:16], same[:16])
 			}
 			_, plan := desiredLogicalSlots(a, b)
 			failOver(t, a, b, func() {
-				if missing, err := b.SyncSlots(t.Context(), plan); err != nil || len(missing) > 0 {
-					t.Fatal(missing, err)
-				}
+				_, err := b.SyncSlots(t.Context(), plan) // It offers a copy while the synchronization waits for the consumer.
+				b.must(err)
 			})
 			_, err = b.SyncSlots(t.Context(), postgres.DesiredSlots{LeaderKnown: true, UnusedTimeout: time.Hour})
 			b.must(err)
@@ -250,7 +249,7 @@ func TestUndesiredSlots(t *testing.T) {
 	r.must(r.PrepareCluster(t.Context()))
 	r.sql("SELECT pg_create_logical_replication_slot('mine', 'test_decoding'), pg_create_physical_replication_slot('p')," +
 		"pg_create_logical_replication_slot('other', 'pgoutput'), pg_create_logical_replication_slot('survives', 'pgoutput', failover => true)," +
-		"pg_create_physical_replication_slot('l'), pg_create_logical_replication_slot('old', 'test_decoding')")
+		"pg_create_physical_replication_slot('l', true), pg_create_logical_replication_slot('old', 'test_decoding')")
 	logical := postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding"}
 	w := postgres.DesiredSlots{LeaderKnown: true, UnusedTimeout: time.Hour, Keep: true, Wanted: map[string]postgres.DesiredSlot{
 		"l":   logical,
@@ -267,7 +266,7 @@ func TestUndesiredSlots(t *testing.T) {
 		want    string
 	}{
 		{time.Hour, "l=test_decoding! mine=test_decoding old=test_decoding! other=pgoutput p= survives=pgoutput!"},
-		{0, "l=test_decoding! mine=test_decoding old=test_decoding! survives=pgoutput!"},
+		{0, "l=test_decoding! mine=test_decoding old=test_decoding! other=pgoutput survives=pgoutput!"}, // other is too new
 	} {
 		w.UnusedTimeout, w.Ignored = c.unasked, []postgres.SlotMatch{{Plugin: "test_decoding", Type: "logical"}}
 		_, err := r.SyncSlots(t.Context(), w)
@@ -279,7 +278,7 @@ func TestUndesiredSlots(t *testing.T) {
 	w.UnusedTimeout, w.Ignored, w.Wanted = time.Hour, nil, nil // taken out of the configuration
 	_, err := r.SyncSlots(t.Context(), w)
 	r.must(err)
-	if got, want := names(), "mine=test_decoding survives=pgoutput!"; got != want {
+	if got, want := names(), "mine=test_decoding other=pgoutput survives=pgoutput!"; got != want {
 		t.Errorf("l and old are no longer configured: %s, want %s", got, want)
 	}
 }
@@ -313,4 +312,51 @@ func TestSlotsDuringLongTransaction(t *testing.T) {
 	cancel()
 	require.Error(t, <-done)
 	awaitSlots("standby")
+}
+
+// TestSlotsAreBlockedAfterPromotion covers an agent that exits between the promotion and the second call of BlockSlots. The slot
+// l has a copy, and the declared slot m has none.
+func TestSlotsAreBlockedAfterPromotion(t *testing.T) {
+	for _, major := range []string{"15", "18"} {
+		t.Run(major, func(t *testing.T) {
+			a, b := logicalPair(t, major)
+			_, plan := desiredLogicalSlots(a, b)
+			sync := func() {
+				original, _ := a.slot()
+				plan.Wanted["l"] = postgres.DesiredSlot{Database: original.Database, Plugin: original.Plugin, At: original.Confirmed}
+				missing, err := b.SyncSlots(t.Context(), plan)
+				b.must(err)
+				if len(missing) > 0 {
+					b.proc.Stop(syscall.SIGINT)
+					b.must(b.CopySlots(t.Context(), plan, missing))
+					b.start(postgres.RoleReplica, b.logicalSettings(), b.behind(a))
+				}
+			}
+			consume(t, a, b, sync)
+			a.sql("INSERT INTO public.t VALUES (4711)")
+			b.waitRows(a)
+			b.must(b.features.Logical.BlockSlots(t.Context(), []string{"withdrawn"}))
+			sync() // That promotion did not happen.
+			b.must(b.features.Logical.BlockSlots(t.Context(), []string{"l", "m"}))
+			a.proc.Stop(syscall.SIGINT)
+			b.must(b.Promote(t.Context(), "", 0))
+
+			slot := postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding", Used: true}
+			expect := func(want string) {
+				t.Helper()
+				_, err := b.SyncSlots(t.Context(), postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{"l": slot, "m": slot}})
+				b.must(err)
+				if got := b.sql("SELECT string_agg(slot_name || '=' || slot_type, ' ' ORDER BY slot_name) FROM pg_replication_slots"); got != want {
+					t.Fatalf("the slots are %s, want %s", got, want)
+				}
+			}
+			expect("l=physical m=physical pgregent_held_l=logical")
+			expect("l=physical m=physical pgregent_held_l=logical")
+			b.sql("SELECT pg_drop_replication_slot('l'), pg_copy_logical_replication_slot('pgregent_held_l', 'l'), pg_drop_replication_slot('m')")
+			expect("l=logical m=logical")
+			if got := b.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL) WHERE data LIKE '%4711%'"); got != "1" {
+				t.Errorf("the resumed consumer receives the unconsumed change %s times", got)
+			}
+		})
+	}
 }

@@ -232,6 +232,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 	}
 	s.client.PollPasswordChanges(ctx, l.conn, max(st.Current, st.Replayed))
 	s.certificates.Poll(row.TLS)
+	s.subscriptionIDs.Store(row.SubscriptionIDs)
 	if s.features.Monitor != nil {
 		s.features.Monitor.Poll(l.lifetimeCtx, *st, row.ActiveSubscriptions)
 	}

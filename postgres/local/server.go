@@ -70,7 +70,8 @@ type Server struct {
 	appended             atomic.Pointer[appendedWAL]
 	lastClosedEnd        atomic.Pointer[wal.Position] // where replayAndCloseArchive last found the end of the WAL
 	lockout              lockoutTracker
-	sessionWasBlocked    atomic.Bool // the last result of ProbeSession
+	sessionWasBlocked    atomic.Bool  // the last result of ProbeSession
+	subscriptionIDs      atomic.Int64 // statusRow.SubscriptionIDs of the last observation
 	streamFailureTracker streamFailureTracker
 	memory               memoryCache
 	streamGrace          time.Duration // how long a replica may be disconnected unreported; shorter in tests

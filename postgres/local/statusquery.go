@@ -40,6 +40,7 @@ const statusSQL = `SELECT json_build_object(
 		FROM pg_stat_replication WHERE NOT (state = 'startup' AND application_name = 'pgregent')),
 	'Slots', (SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn,
 		'HasXmin', xmin IS NOT NULL OR catalog_xmin IS NOT NULL, 'WALStatus', ` + slots.WALStatusSQL + `, 'Database', database, 'Plugin', plugin,
+		'Failover', (to_jsonb(s)->>'failover')::bool,
 		'Confirmed', confirmed_flush_lsn, 'Unready', CASE WHEN r.rec AND slot_type = 'logical' AND to_jsonb(s)->>'synced' IS DISTINCT FROM 'true'
 		THEN '?' END) ORDER BY slot_name) FROM pg_replication_slots s WHERE NOT temporary),
 	'segment', CASE WHEN NOT r.rec AND current_setting('archive_mode') <> 'off' THEN
@@ -51,6 +52,7 @@ const statusSQL = `SELECT json_build_object(
 		'Database', (SELECT datname FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole) FROM pg_db_role_setting
 		WHERE lower(setconfig::text)::text[] && '{synchronous_commit=off,synchronous_commit=local,synchronous_commit=false,synchronous_commit=no,synchronous_commit=0}') END,
 	'active_subscriptions', (SELECT count(DISTINCT subid) FROM pg_stat_get_subscription(NULL)),
+	'subscription_ids', (SELECT sum(DISTINCT subid::bigint) FROM pg_stat_get_subscription(NULL)),
 	'recovery', r.rec,
 	'start', (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
 	'replayed_at', CASE WHEN r.rec THEN (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint END,
@@ -85,6 +87,8 @@ type statusRow struct {
 	// ActiveSubscriptions counts the subscriptions that have a worker. The query must not read pg_subscription, which DROP
 	// SUBSCRIPTION can lock for as long as the publisher does not respond.
 	ActiveSubscriptions int `json:"active_subscriptions"`
+	// SubscriptionIDs is the sum of their OIDs, which also changes if one replaces another.
+	SubscriptionIDs int64 `json:"subscription_ids"`
 
 	Fsync          string                `json:"fsync"`
 	FullPageWrites string                `json:"full_page_writes"`

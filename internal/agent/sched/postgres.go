@@ -327,3 +327,25 @@ func (p *Postgres) CleanUpPrewarm(ctx context.Context) error {
 	}
 	return CallErr(p.host, func() error { return p.features.Prewarm.CleanUpPrewarm(ctx) })
 }
+
+// BlockSlots calls [feature.LogicalReplication.BlockSlots]. It does nothing without that feature.
+func (p *Postgres) BlockSlots(ctx context.Context, names []string) error {
+	if p.features.Logical == nil {
+		return nil
+	}
+	return CallErr(p.host, func() error { return p.features.Logical.BlockSlots(ctx, names) })
+}
+
+// HasLogicalReplication reports whether the controller implements [feature.LogicalReplication]. The next two methods require
+// that.
+func (p *Postgres) HasLogicalReplication() bool { return p.features.Logical != nil }
+
+// StoredLogicalSlots calls [feature.LogicalReplication.StoredLogicalSlots].
+func (p *Postgres) StoredLogicalSlots() ([]string, error) {
+	return Call(p.host, p.features.Logical.StoredLogicalSlots)
+}
+
+// SynchronizeSubscriptions calls [feature.LogicalReplication.SynchronizeSubscriptions].
+func (p *Postgres) SynchronizeSubscriptions(ctx context.Context) error {
+	return CallErr(p.host, func() error { return p.features.Logical.SynchronizeSubscriptions(ctx) })
+}

@@ -27,6 +27,8 @@ type Capabilities struct {
 	Profile Profiler
 	// FastFailover shortens a failover by overlapping its steps.
 	FastFailover FastFailover
+	// Logical keeps logical replication from skipping rows after a change of leader.
+	Logical LogicalReplication
 	// Inspect adds facts from PostgreSQL to GET /diagnostics.
 	Inspect Inspector
 	// Verify serves `pgregent check --deep`.

@@ -3,6 +3,8 @@ package slotname
 
 import (
 	"fmt"
+	"hash/crc32"
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -10,6 +12,28 @@ import (
 // ConflictDetection is the slot that PostgreSQL 19 and later maintain on a primary for subscriptions with retain_dead_tuples.
 // It has no consumer, and SQL can neither create nor drop it.
 const ConflictDetection = "pg_conflict_detection"
+
+// tableSync matches the slots that a subscriber creates and drops while it copies a table.
+var tableSync = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
+
+// heldPrefix begins every name that Held returns.
+const heldPrefix = "pgregent_held_"
+
+// Held returns the name of the slot that keeps the position of a blocked logical slot.
+func Held(slot string) string {
+	if name := heldPrefix + slot; Valid(name) {
+		return name
+	}
+	return fmt.Sprintf("%s%.40s_%08x", heldPrefix, slot, crc32.ChecksumIEEE([]byte(slot)))
+}
+
+// IsHeld reports whether name is a result of Held.
+func IsHeld(name string) bool { return strings.HasPrefix(name, heldPrefix) }
+
+// IsInternal reports whether PostgreSQL or pgregent uses a slot for work on one server. No consumer resumes from such a slot.
+func IsInternal(name string) bool {
+	return name == ConflictDetection || IsHeld(name) || tableSync.MatchString(name)
+}
 
 // Valid reports whether name is a valid replication slot name in PostgreSQL.
 func Valid(name string) bool {

@@ -79,6 +79,7 @@ type Copier interface {
 type Monitor interface {
 	Poll(ctx context.Context, st postgres.Status, activeSubscriptions int)
 	Latest() *feature.Indicators
+	Resample()
 	Problems(role postgres.Role) []problem.Problem
 	ForgetVerdict()
 }

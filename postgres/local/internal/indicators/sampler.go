@@ -76,6 +76,13 @@ func (s *Sampler) Latest() *feature.Indicators {
 	return s.latest
 }
 
+// Resample makes a sample due, because the latest one is known to be outdated.
+func (s *Sampler) Resample() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dueAt = 0
+}
+
 // Poll starts a sample in the background if one is due. st describes a responding server, and activeSubscriptions is the
 // number of its subscriptions that have a worker. A new subscription is sampled at once, because the forecasts would
 // otherwise promise its rows.

@@ -9,13 +9,18 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgproc"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -26,13 +31,16 @@ type leaderSlot struct {
 	State []byte `json:"state"` // the file in pg_replslot
 }
 
-// slotReadiness determines which copied logical slots are safe to use after a promotion. The leader may already have
-// removed catalog rows that a copy needs, because it retains them only once hot_standby_feedback has reported the copy.
-// As in Patroni, a copy is ready when the catalog_xmin of the physical slot has reached the one that the leader's
-// logical slot had at that time.
+// slotReadiness determines which copied logical slots are safe to use after a promotion. Decoding needs the catalog rows from the
+// copy's catalog_xmin on, and the leader knows nothing of the copy until hot_standby_feedback reports it.
+//
+// The leader's own slot retains those rows while it is not ahead of the copy. The physical slot retains them for good, once its
+// catalog_xmin is not ahead of the copy's. Rows may have been removed before that, but only those that the leader's slot no longer
+// needed then. Feedback never lowers the catalog_xmin of the physical slot, so the copy of an idle slot may not get that far.
 type slotReadiness struct {
-	ready               map[string]bool
-	requiredCatalogXmin map[string]uint32 // catalog_xmin of the leader's slot when feedback was first seen
+	ready               map[string]bool   // the physical slot protects the copy
+	level               map[string]bool   // at the last check, the leader's own slot protected it
+	requiredCatalogXmin map[string]uint32 // catalog_xmin of the leader's slot when the physical slot first covered the copy
 	unreadyReason       string            // why the other slots are not ready
 }
 
@@ -52,6 +60,7 @@ func (c *slotReadiness) unreadySlots(v *slotPlanner) (names []string) {
 
 // markReadySlots updates readiness from the leader's slots and returns the slots that became ready.
 func (c *slotReadiness) markReadySlots(v *slotPlanner, names []string, leader map[string]*leaderSlot) (ready []string) {
+	c.level = map[string]bool{}
 	through := leader[v.LeaderSlot]
 	if through == nil || through.CatalogXmin == 0 {
 		c.unreadyReason = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
@@ -64,12 +73,15 @@ func (c *slotReadiness) markReadySlots(v *slotPlanner, names []string, leader ma
 		c.requiredCatalogXmin, c.ready = map[string]uint32{}, map[string]bool{}
 	}
 	for _, name := range names {
-		there := leader[name]
-		if _, ok := c.requiredCatalogXmin[name]; !ok && there != nil {
+		there, local := leader[name], v.existing[name].CatalogXmin
+		if there == nil || there.CatalogXmin == 0 {
+			continue
+		}
+		c.level[name] = !xidPrecedes(local, there.CatalogXmin)
+		if _, ok := c.requiredCatalogXmin[name]; !ok && !xidPrecedes(local, through.CatalogXmin) {
 			c.requiredCatalogXmin[name] = there.CatalogXmin
 		}
-		need, ok := c.requiredCatalogXmin[name]
-		if ok && !xidPrecedes(through.CatalogXmin, need) && !xidPrecedes(v.existing[name].CatalogXmin, through.CatalogXmin) {
+		if need, ok := c.requiredCatalogXmin[name]; ok && !xidPrecedes(local, need) {
 			c.ready[name] = true
 			delete(c.requiredCatalogXmin, name)
 			ready = append(ready, name)
@@ -86,7 +98,7 @@ func (m *Manager) UnreadyReason(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch c := &m.readiness; {
-	case c.ready[name]:
+	case c.ready[name], c.level[name]:
 		return ""
 	case c.unreadyReason != "":
 		return c.unreadyReason
@@ -95,7 +107,7 @@ func (m *Manager) UnreadyReason(name string) string {
 }
 
 // refreshReadinessAndListCopyable queries the leader about missing slots and about copies that are not ready. It returns
-// the slots for CopyFromLeader, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
+// the slots for CopyFromLeader, omitting those that the leader lacks or that PostgreSQL may yet synchronize itself.
 func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPlanner, missing []string) ([]string, error) {
 	m.mu.Lock()
 	for name := range m.readiness.ready {
@@ -122,8 +134,12 @@ func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPl
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
 		there := leader[name]
-		return there == nil || describeMismatch(v.Wanted[name], &there.slotRow) != "" || there.Failover && v.usesNativeSync() ||
-			!m.hasWALSegment(there.RestartLSN)
+		if there == nil || describeMismatch(v.Wanted[name], &there.slotRow) != "" || !m.hasWALSegment(there.RestartLSN) {
+			return true
+		}
+		isSynchronized := v.usesNativeSync() && (there.Failover || v.Wanted[name].Undeclared)
+		hasStalled := v.existing[name] != nil && v.existing[name].Temporary
+		return isSynchronized && !hasStalled
 	})
 	return append(unwanted, missing...), nil
 }
@@ -206,7 +222,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 		if !slotname.Valid(name) || describeMismatch(w.Wanted[name], &slot.slotRow) != "" || !m.hasWALSegment(slot.RestartLSN) {
 			continue
 		}
-		state, err := ClearSyncedFlag(slot.State)
+		state, err := StateForReplica(slot.State, w.Direct)
 		if err == nil {
 			err = m.installSlotState(name, state)
 		}
@@ -216,6 +232,7 @@ func (m *Manager) CopyFromLeader(ctx context.Context, w postgres.DesiredSlots, n
 		}
 		m.mu.Lock()
 		delete(m.readiness.ready, name)
+		delete(m.readiness.level, name)
 		delete(m.readiness.requiredCatalogXmin, name)
 		m.mu.Unlock()
 		m.log.InfoContext(ctx, "copied logical slot", "slot", name, "source", w.Leader.Name)
@@ -250,15 +267,41 @@ func (m *Manager) installSlotState(name string, state []byte) error {
 	return atomicfile.Sync(all)
 }
 
-// enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
-// that.
-func (m *Manager) enableFailover(ctx context.Context, database, name string) error {
+// enableFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do that, and
+// only while nobody uses the slot. A consumer that streams never pauses by itself, so it is disconnected once, as by a restart of
+// the server. A consumer that polls with SQL is left to finish its statement.
+func (m *Manager) enableFailover(ctx context.Context, session *pgconn.PgConn, slot *slotRow) error {
 	host, port := m.client.SuperuserAddress() // pg_hba.conf treats a logical replication connection like a session.
-	conn, err := m.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Superuser,
-		Params: map[string]string{"replication": "database"}, Database: database})
+	params := pgsql.StatementTimeoutFor(ctx)
+	params["replication"] = "database"
+	conn, err := m.client.Connect(ctx, pgclient.Target{Host: host, Port: port, Account: pgclient.Superuser, Params: params,
+		Database: slot.Database})
 	if err != nil {
 		return err
 	}
 	defer pgsql.Close(conn)
-	return pgsql.Exec(ctx, conn, "ALTER_REPLICATION_SLOT "+name+" (FAILOVER)")
+	isFree, err := pgsql.QueryText(ctx, session, `SELECT CASE WHEN active_pid IN (SELECT pid FROM pg_stat_replication)
+		THEN pg_terminate_backend(active_pid) ELSE NOT active END FROM pg_replication_slots WHERE slot_name = $1`, slot.Name)
+	if err != nil || isFree != "t" {
+		return err
+	}
+	if err := pgsql.Exec(ctx, conn, "ALTER_REPLICATION_SLOT "+pgsql.QuoteIdent(slot.Name)+" (FAILOVER)"); err != nil {
+		return err
+	}
+	m.log.InfoContext(ctx, "enabled failover for logical slot", "slot", slot.Name, "consumer_disconnected", slot.Active)
+	return nil
+}
+
+// wakeSlotSyncWorker makes PostgreSQL synchronize the slots now. After a quiet period, its worker sleeps for 30 s at a time. SIGUSR1
+// only sets a process's latch.
+func (m *Manager) wakeSlotSyncWorker() {
+	postmaster, err := m.dir.PostmasterPID()
+	if err != nil {
+		return
+	}
+	for _, child := range pgproc.Children(postmaster) {
+		if child.HasProcessType("slotsync worker") {
+			_ = osproc.Kill(child.PID, syscall.SIGUSR1) // It may have exited.
+		}
+	}
 }

@@ -24,9 +24,9 @@ const (
 	releasePollInterval = 2 * time.Millisecond
 )
 
-// terminateSenderAndDropSlot terminates the WAL sender that uses a slot, and drops the slot. It is only for an
-// invalidated physical slot, which retains nothing. For the standby this is like any other broken connection: commits
-// that need it wait.
+// terminateSenderAndDropSlot terminates the WAL sender that uses a slot, and drops the slot. It is for a logical slot
+// that is being blocked, and for an invalidated physical slot, which retains nothing. For the standby this is like any other
+// broken connection: commits that need it wait.
 func terminateSenderAndDropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
 	const terminateSQL = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1"
 	for began := time.Now(); time.Since(began) < releaseTimeout; time.Sleep(releasePollInterval) {
@@ -37,7 +37,7 @@ func terminateSenderAndDropSlot(ctx context.Context, conn *pgconn.PgConn, name s
 			return gone, err
 		}
 	}
-	return false, fmt.Errorf("the slot is invalidated, and its WAL sender did not exit within %v", releaseTimeout)
+	return false, fmt.Errorf("the slot's WAL sender did not exit within %v", releaseTimeout)
 }
 
 // isInvalidatedPhysical reports whether the slot is a permanent physical slot that PostgreSQL has invalidated.

@@ -16,9 +16,7 @@ type slotRow struct {
 	postgres.Slot
 	Temporary   bool   `json:"temporary"`
 	CatalogXmin uint32 `json:"catalog_xmin"`
-	// Failover and Synced exist in PostgreSQL 17 and later.
-	Failover bool `json:"failover"`
-	Synced   bool `json:"synced"`
+	Synced      bool   `json:"synced"` // PostgreSQL 17 and later
 }
 
 func (r *slotRow) holdsBackVacuum() bool { return r.HasXmin || r.CatalogXmin != 0 }
@@ -66,7 +64,11 @@ func (v *slotPlanner) adoptFailoverSlots() (changed bool) {
 		}
 	}
 	for name, desired := range v.Wanted {
-		if slot := v.existing[name]; slot != nil && slot.Failover && desired.Logical() && !v.owned[name] {
+		switch slot := v.existing[name]; {
+		case desired.Undeclared && v.inRecovery && v.owned[name]: // The leader has kept the slot, so it is its consumer's now.
+			delete(v.owned, name)
+			changed = true
+		case !desired.Undeclared && slot != nil && slot.Failover && desired.Logical() && !v.owned[name]:
 			v.owned[name], changed = true, true
 		}
 	}
@@ -75,6 +77,24 @@ func (v *slotPlanner) adoptFailoverSlots() (changed bool) {
 
 // usesNativeSync reports whether PostgreSQL itself synchronizes failover slots on this server.
 func (v *slotPlanner) usesNativeSync() bool { return v.inRecovery && v.Direct && v.major >= 17 }
+
+// awaitsNativeSync reports whether slot synchronization has a slot to create, advance or drop.
+func (v *slotPlanner) awaitsNativeSync() bool {
+	if !v.usesNativeSync() {
+		return false
+	}
+	for name, desired := range v.Wanted {
+		if slot := v.existing[name]; desired.Logical() && (slot == nil || slot.Temporary || slot.Confirmed < desired.At) {
+			return true
+		}
+	}
+	for name, slot := range v.existing {
+		if slot.Synced && !v.Wanted[name].Logical() {
+			return true
+		}
+	}
+	return false
+}
 
 // plan returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
 // for open transactions, and standbys must not wait for that.
@@ -94,17 +114,26 @@ func (v *slotPlanner) plan() []slotStep {
 			step.action, step.reason = v.planUnwanted(slot)
 		case !slotname.Valid(name):
 			step.err = errors.New("invalid slot name: use at most 63 characters from a-z, 0-9 and _")
+		case desired.Undeclared && !v.inRecovery:
+			step.action, step.reason = v.planUndeclared(slot)
 		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
 			step.action = slotCreate
 		case slot == nil && desired.At != 0: // otherwise the leader has not created it yet
 			step.action = slotCopy
 		case slot == nil:
+		case desired.Logical() && slot.IsPlaceholder() && !v.inRecovery: // It is blocked until an operator drops it.
 		case describeMismatch(desired, slot) != "":
 			step.action, step.reason, step.err = v.planMismatched(slot, describeMismatch(desired, slot))
 		case slot.isInvalidatedPhysical() && !v.Keep: // even if it is active; see WALStatusSQL
 			step.action = slotRecreate
 			step.reason = "it is invalidated"
-		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
+		case desired.Logical() && v.lacksFailover(slot):
+			step.action = slotFailover
+		case slot.Temporary && slot.Synced && desired.At != 0:
+			// Slot synchronization cannot start at a catalog_xmin that is older than the replica's. The slot stays temporary until
+			// its consumer advances, which an idle one never does.
+			step.action = slotCopy
+		case slot.Active || slot.Temporary:
 		case slot.WALStatus == "lost" && desired.Logical() && !v.inRecovery:
 			// With a new slot, the consumer would skip the lost changes without an error. This one makes it fail until an
 			// operator drops the slot.
@@ -122,6 +151,26 @@ func (v *slotPlanner) plan() []slotStep {
 	physical := func(step slotStep) bool { return !v.Wanted[step.name].Logical() }
 	logical := slices.DeleteFunc(slices.Clone(steps), physical)
 	return append(slices.DeleteFunc(steps, func(step slotStep) bool { return !physical(step) }), logical...)
+}
+
+// lacksFailover reports whether a logical slot of a primary needs its failover property now. Without it, the slot is not
+// synchronized, and its consumer receives changes that no standby has.
+func (v *slotPlanner) lacksFailover(slot *slotRow) bool {
+	isUsable := slot.Confirmed != 0 && slot.WALStatus != "lost" && !slot.Temporary // It has no position while it is being created.
+	mayInterrupt := !slot.Active || !v.Keep
+	return !v.inRecovery && v.major >= 17 && !slot.Failover && isUsable && mayInterrupt
+}
+
+// planUndeclared chooses the action for a primary's logical slot that is not in the configuration. slot is nil if it is gone.
+func (v *slotPlanner) planUndeclared(slot *slotRow) (slotAction, string) {
+	switch {
+	case slot == nil || slot.Type != "logical":
+	case v.owned[slot.Name] && !slot.Active: // It was removed from the configuration.
+		return v.planUnwanted(slot)
+	case v.lacksFailover(slot):
+		return slotFailover, ""
+	}
+	return slotKeep, ""
 }
 
 // describeMismatch describes how a slot differs from the desired one, or returns "".
@@ -148,12 +197,22 @@ func (v *slotPlanner) planMismatched(slot *slotRow, why string) (slotAction, str
 	return slotRecreate, why, nil
 }
 
+// newLogicalSlotGrace is how long a primary keeps a logical slot that is not desired, whatever UnusedTimeout is. The agent may
+// not have observed the slot yet.
+const newLogicalSlotGrace = time.Minute
+
 // planUnwanted chooses the action for a slot that is not desired.
 func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 	switch {
 	case slot.Name == postgres.ArchiveSlot && !slot.Active:
 		return slotDrop, "the WAL that it retained for the archive is no longer needed"
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.Matches):
+	case slot.Type == "logical" && v.inRecovery && !v.LeaderKnown && !v.StandbyCluster:
+		// This server may be the last primary, with a slot that it had no time to publish.
+	case slotname.IsHeld(slot.Name) && !v.inRecovery:
+		if !v.isBlockedSlotHeldIn(slot.Name) {
+			return slotDrop, "the slot whose position it kept is no longer blocked"
+		}
 	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
 		switch {
 		case v.inRecovery && slot.Synced && v.StandbyCluster: // PostgreSQL neither drops a synced slot here nor allows dropping it
@@ -167,7 +226,8 @@ func (v *slotPlanner) planUnwanted(slot *slotRow) (slotAction, string) {
 	case v.owned[slot.Name]:
 		return slotDrop, "it is no longer needed by a member or by the configuration"
 	case v.inRecovery:
-		return slotDrop, "it is not listed in slots or ignore_slots in the dynamic configuration, and on a replica it only retains WAL"
+		return slotDrop, "it is neither a copy of a slot of the leader nor listed in ignore_slots, so it only retains WAL"
+	case slot.Type == "logical" && v.unusedFor(slot.Name) < newLogicalSlotGrace:
 	case v.unusedFor(slot.Name) >= v.UnusedTimeout:
 		return slotDrop, fmt.Sprintf("it is not listed in slots or ignore_slots in the dynamic configuration, and has been "+
 			"inactive for %v", v.UnusedTimeout)
@@ -196,10 +256,8 @@ func (v *slotPlanner) planPhysical(w postgres.DesiredSlot, slot *slotRow) (slotA
 // planLogical chooses the action that keeps a logical slot at its consumer's position.
 func (v *slotPlanner) planLogical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
 	switch {
-	case !v.inRecovery && v.major >= 17 && !slot.Failover:
-		return slotFailover, ""
 	case !v.inRecovery || slot.Synced:
-	case v.usesNativeSync() && slot.Failover && v.Leader.Host != "" && !v.Keep:
+	case v.usesNativeSync() && (slot.Failover || w.Undeclared) && v.Leader.Host != "" && !v.Keep:
 		return slotDrop, "PostgreSQL's slot synchronization will recreate it from the leader's slot"
 	case w.At > slot.Confirmed:
 		return slotAdvance, ""

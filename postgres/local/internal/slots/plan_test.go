@@ -75,3 +75,61 @@ func TestAdvanceSteps(t *testing.T) {
 	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, splitAdvanceIntoSteps(5, 6+2*gb))
 	require.Equal(t, []wal.LSN{5 + gb}, splitAdvanceIntoSteps(5, 5+gb))
 }
+
+// TestUndeclaredSlot covers the logical slots that a consumer has created.
+func TestUndeclaredSlot(t *testing.T) {
+	idle := postgres.Slot{Name: "l", Type: "logical", Database: "d", Plugin: "p", Confirmed: 1}
+	active := idle
+	active.Active = true
+	for name, c := range map[string]struct {
+		slot                                     postgres.Slot
+		major                                    int
+		replica, unwanted, owned, keep, noLeader bool
+		want                                     slotAction
+	}{
+		"a primary does not create it":        {},
+		"a primary does not drop it":          {slot: idle},
+		"it was removed from slots":           {slot: idle, owned: true, want: slotDrop},
+		"its name is used by another slot":    {slot: postgres.Slot{Name: "l", Type: "physical", RestartLSN: 1}},
+		"its consumer streams":                {slot: active, major: 17, want: slotFailover},
+		"its consumer streams in a pause":     {slot: active, major: 17, keep: true},
+		"a replica copies it":                 {replica: true, want: slotCopy},
+		"the leader no longer has it":         {slot: idle, replica: true, unwanted: true, want: slotDrop},
+		"the last primary did not publish it": {slot: idle, replica: true, unwanted: true, noLeader: true},
+		"Patroni's rule for an unused slot":   {slot: idle, unwanted: true, want: slotDrop},
+	} {
+		v := slotPlanner{DesiredSlots: postgres.DesiredSlots{LeaderKnown: !c.noLeader, Keep: c.keep}, inRecovery: c.replica, major: c.major,
+			owned: map[string]bool{"l": c.owned}, unusedFor: func(string) time.Duration { return time.Hour }}
+		if !c.unwanted {
+			v.Wanted = map[string]postgres.DesiredSlot{"l": {Database: "d", Plugin: "p", At: 1, Undeclared: true}}
+		}
+		if c.slot.Name != "" {
+			v.existing = map[string]*slotRow{"l": {Slot: c.slot}}
+		}
+		require.Equal(t, c.want, append(v.plan(), slotStep{})[0].action, name)
+	}
+}
+
+// TestReadinessOfCopy gives the catalog_xmin of the copy, of the leader's logical slot and of the physical slot at each check.
+func TestReadinessOfCopy(t *testing.T) {
+	type check struct{ local, leader, physical uint32 }
+	for name, c := range map[string]struct {
+		checks []check
+		ready  bool
+	}{
+		"no feedback":                              {[]check{{10, 10, 0}}, false},
+		"an older slot holds the feedback back":    {[]check{{10, 10, 5}, {10, 20, 5}}, true},
+		"the leader advanced before the feedback":  {[]check{{10, 20, 10}}, false},
+		"the copy has caught up with that":         {[]check{{10, 20, 10}, {20, 30, 10}}, true},
+		"only the leader's idle slot protects it":  {[]check{{10, 10, 15}}, true},
+		"that slot has advanced beyond the copy's": {[]check{{10, 10, 15}, {10, 12, 15}}, false},
+	} {
+		var m Manager
+		for _, x := range c.checks {
+			v := &slotPlanner{DesiredSlots: postgres.DesiredSlots{LeaderSlot: "b"}, existing: map[string]*slotRow{"l": {CatalogXmin: x.local}}}
+			m.readiness.markReadySlots(v, []string{"l"}, map[string]*leaderSlot{
+				"l": {slotRow: slotRow{CatalogXmin: x.leader}}, "b": {slotRow: slotRow{CatalogXmin: x.physical}}})
+		}
+		require.Equal(t, c.ready, m.UnreadyReason("l") == "", name)
+	}
+}

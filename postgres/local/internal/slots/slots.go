@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
+	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/local/internal/programs"
@@ -32,8 +33,8 @@ type Config struct {
 	Now               func() time.Duration
 }
 
-// Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical and CopyFromLeader must be
-// serialized; UnreadyReason, IsDesiredLogicalSlot and NativelySyncedSlots may run concurrently with them.
+// Manager manages the replication slots of the local server. Calls of Sync, AdvancePhysical, BlockSlots and CopyFromLeader
+// must be serialized; UnreadyReason, IsDesiredLogicalSlot and NativelySyncedSlots may run concurrently with them.
 type Manager struct {
 	cfg      Config
 	dir      *datadir.Dir
@@ -77,6 +78,7 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 		return nil, err
 	}
 	defer pgsql.Close(conn)
+	errs := []error{m.blockPendingSlots(ctx, conn, w.Leader.Host != "")}
 	v, err := m.loadSlotPlanner(ctx, conn, w)
 	if err != nil {
 		return nil, err
@@ -88,11 +90,10 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 			v.owned[step.name] = true
 		}
 	}
-	if err := m.saveOwnedSlots(before, v.owned); err != nil { // record them first, so that a crash cannot orphan a slot
+	if err := m.saveSlotNames(ownedSlotsFile, before, v.owned); err != nil { // record them first, so that a crash cannot orphan a slot
 		return nil, err
 	}
 	before = maps.Clone(v.owned)
-	var errs []error
 	for _, step := range steps {
 		err := cmp.Or(step.err, m.applySlotStep(ctx, conn, v, step))
 		switch {
@@ -106,7 +107,10 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 			missing = append(missing, step.name)
 		}
 	}
-	errs = append(errs, m.saveOwnedSlots(before, v.owned))
+	errs = append(errs, m.saveSlotNames(ownedSlotsFile, before, v.owned))
+	if v.awaitsNativeSync() {
+		m.wakeSlotSyncWorker()
+	}
 	missing, err = m.refreshReadinessAndListCopyable(ctx, v, missing)
 	return missing, errors.Join(append(errs, err)...)
 }
@@ -120,7 +124,10 @@ func isWALRemovedError(err error) bool {
 // AdvancePhysical advances physical slots over conn. It returns false if it fails, or if the slots need Sync.
 func (m *Manager) AdvancePhysical(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (done bool) {
 	v, err := m.loadSlotPlanner(ctx, conn, w)
-	if err != nil || m.readiness.hasUnreadySlots(v) || v.adoptFailoverSlots() {
+	if err != nil || m.readiness.hasUnreadySlots(v) || v.adoptFailoverSlots() || v.awaitsNativeSync() {
+		return false
+	}
+	if fsutil.Exists(filepath.Join(m.dir.StateDir, slotsToBlockFile)) {
 		return false
 	}
 	steps := v.plan()
@@ -190,7 +197,7 @@ func (m *Manager) loadSlotPlanner(ctx context.Context, conn *pgconn.PgConn, w po
 	}
 	m.idleSlots = unused
 	v.unusedFor = func(name string) time.Duration { return now - unused[name].idleSince }
-	v.owned, err = m.loadOwnedSlots()
+	v.owned, err = m.loadSlotNames(ownedSlotsFile)
 	return v, err
 }
 
@@ -225,7 +232,7 @@ func (m *Manager) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slo
 	}
 	switch {
 	case step.action == slotFailover:
-		return m.enableFailover(ctx, desired.Database, step.name)
+		return m.enableFailover(ctx, conn, v.existing[step.name])
 	case desired.Logical():
 		return m.applyLogicalStep(ctx, v, step)
 	case step.action == slotAdvance:
@@ -311,9 +318,10 @@ func dropSlotIfInactive(ctx context.Context, conn *pgconn.PgConn, name string) (
 	return err == nil && left == "", err
 }
 
-func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
+// loadSlotNames reads a list of slots from a file in StateDir. A missing file is an empty list.
+func (m *Manager) loadSlotNames(file string) (map[string]bool, error) {
 	made := map[string]bool{}
-	data, err := os.ReadFile(filepath.Join(m.dir.StateDir, ownedSlotsFile))
+	data, err := os.ReadFile(filepath.Join(m.dir.StateDir, file))
 	if errors.Is(err, os.ErrNotExist) {
 		return made, nil
 	}
@@ -323,7 +331,7 @@ func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
 	var names []string
 	if err := json.Unmarshal(data, &names); err != nil {
 		m.log.Warn("ignoring corrupt list of managed replication slots", "file",
-			filepath.Join(m.dir.StateDir, ownedSlotsFile), "error", err)
+			filepath.Join(m.dir.StateDir, file), "error", err)
 	}
 	for _, name := range names {
 		made[name] = true
@@ -331,13 +339,16 @@ func (m *Manager) loadOwnedSlots() (map[string]bool, error) {
 	return made, nil
 }
 
-func (m *Manager) saveOwnedSlots(before, made map[string]bool) error {
+func (m *Manager) saveSlotNames(file string, before, made map[string]bool) error {
 	if maps.Equal(before, made) {
 		return nil
+	}
+	if len(made) == 0 {
+		return m.dir.RemoveMarker(file)
 	}
 	data, err := json.Marshal(slices.Sorted(maps.Keys(made)))
 	if err != nil {
 		return err
 	}
-	return m.dir.WriteStateFile(ownedSlotsFile, append(data, '\n'))
+	return m.dir.WriteStateFile(file, append(data, '\n'))
 }

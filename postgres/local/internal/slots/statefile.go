@@ -12,8 +12,9 @@ import (
 
 // Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
 const (
-	stateChecksumOffset = 4 // CRC-32C of everything from stateVersionOffset on
-	stateVersionOffset  = 8 // format version, in native byte order
+	stateChecksumOffset = 4  // CRC-32C of everything from stateVersionOffset on
+	stateVersionOffset  = 8  // format version, in native byte order
+	stateDatabaseOffset = 80 // OID of a logical slot's database; 0 for a physical slot
 	// From format version 5 on, which is that of PostgreSQL 17:
 	stateSyncedOffset   = 193
 	stateFailoverOffset = 194
@@ -42,11 +43,15 @@ func withSyncedFlag(state []byte, value byte) []byte {
 	return out
 }
 
-// ClearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
-// synced slot can be neither advanced nor dropped on a replica.
-func ClearSyncedFlag(state []byte) ([]byte, error) {
+// StateForReplica returns the state file of a leader's slot for a replica. Only slot synchronization can advance or drop a slot
+// with the synced flag, and it fails on a failover slot without that flag. The leader's own flag means nothing: it remains from
+// when the leader was a replica.
+func StateForReplica(state []byte, synchronizes bool) ([]byte, error) {
 	if ok, err := hasSyncFlags(state); !ok {
 		return state, err
+	}
+	if synchronizes {
+		return withSyncedFlag(state, state[stateFailoverOffset]), nil
 	}
 	return withSyncedFlag(state, 0), nil
 }
