@@ -288,6 +288,7 @@ type LeaderStatus struct {
 	// UndeclaredSlots names the leader's logical slots of which pgregent keeps no copies. Patroni does not set it.
 	UndeclaredSlots []string
 	WithheldSlots   WithheldSlots // pgregent only
+	LogicalSlots    LogicalSlots  // pgregent only
 }
 
 // ArchiveStatus is the state of the WAL archive as reported by the leader.

@@ -182,6 +182,7 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 	}
 	s.RetainSlots = decodeSlotNames(m["retain_slots"])
 	s.UndeclaredSlots = decodeSlotNames(m["undeclared_slots"])
+	s.LogicalSlots = decodeLogicalSlots(m["logical"])
 	if w, ok := m["withheld"].(map[string]any); ok && restoreNamePattern.MatchString(asString(w["restore"])) {
 		s.WithheldSlots = WithheldSlots{Restore: asString(w["restore"]), Names: decodeSlotNames(w["slots"])}
 	}

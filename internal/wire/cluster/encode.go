@@ -255,8 +255,10 @@ func EncodeStatus(s LeaderStatus) []byte {
 		Archive     archiveJSON       `json:"archive,omitzero"`
 		Undeclared  []string          `json:"undeclared_slots,omitempty"`
 		Withheld    WithheldSlots     `json:"withheld,omitzero"`
+		Logical     LogicalSlots      `json:"logical,omitzero"`
 	}{uint64(s.Optime), slots, slices.Sorted(slices.Values(s.RetainSlots)), s.CurrentSite, archiveJSON{
-		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}, s.UndeclaredSlots, s.WithheldSlots})
+		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}, s.UndeclaredSlots, s.WithheldSlots,
+		s.LogicalSlots})
 }
 
 // Row returns the entry as a JSON array of its original length: three elements without timestamp and leader, four

@@ -6,8 +6,7 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 )
 
-// IsPermanentOrMemberSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member. A new
-// leader has only such slots.
+// IsPermanentOrMemberSlot reports whether a slot is listed in `slots`, or belongs to a present or recent member.
 func (c *Cluster) IsPermanentOrMemberSlot(name string) bool {
 	_, permanent := c.Config.Slots[name]
 	return permanent || c.HasSlotOwner(name) || slices.Contains(c.Status.RetainSlots, name)
