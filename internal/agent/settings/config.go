@@ -30,6 +30,7 @@ type Options struct {
 	Local             postgres.Settings
 	Tags              cluster.Tags
 	Bootstrap         map[string]any
+	PatroniDefaults   bool
 	NoBootstrap       bool
 	ForbidDCSCommands bool
 	Warnings          []string
@@ -192,6 +193,9 @@ func (c *Config) SourceFor(name string) (postgres.Source, error) {
 	}
 	return postgres.Source{Name: name, Host: host, Port: port, Remote: name == cluster.RemotePrimary}, nil
 }
+
+// UsesPatroniDefaults returns Options.PatroniDefaults.
+func (c *Config) UsesPatroniDefaults() bool { return c.options.PatroniDefaults }
 
 // SetSlotSettings sets the PostgreSQL settings that logical slots require. They depend on the members and the
 // configuration.
