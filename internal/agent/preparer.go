@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
+	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/policy"
 )
@@ -23,6 +24,7 @@ type preparer struct {
 	server     *pgserver.Server
 	tracer     *journal.TransitionTracer
 	prober     *prober
+	slots      *replication.Slots
 	pageSender *prewarm.Sender
 	isUrgent   func() bool // a handover must not wait for prewarming
 
