@@ -39,7 +39,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	if a.Bootstrap { // Health checks must know before anyone can see the leader key.
 		n.report.update(func(r *api.Report) { r.BootstrappedAt = n.host.Date() })
 	}
-	switchoverFrom := n.switchoverPredecessor()
+	switchoverFrom, hasAllWAL := n.switchoverPredecessor(), n.cleanlyStoppedPredecessor() != ""
 	res, err := n.lease.CommitWithResult(ctx, step.Txn)
 	deadline := n.lease.RecordOutcome(step, res, err)
 	if err != nil {
@@ -51,7 +51,7 @@ func (n *Node) acquireLease(ctx context.Context, a policy.Acquire) error {
 	n.applySnapshot(n.store.Snapshot.Apply(step.Txn, res), sent)
 	n.store.MarkLeaseAcquired()
 	n.server.OnLeaseAcquired()
-	n.slots.OnLeaseAcquired()
+	n.slots.OnLeaseAcquired(hasAllWAL)
 	n.syncRep.OnLeaseAcquired(switchoverFrom)
 	v.MarkEpochOpening()
 	term := n.lease.GuardTerm(deadline, sent)

@@ -62,6 +62,11 @@ func (r *preparer) prepareCandidate(ctx context.Context, p *preparation, candida
 	if err := r.server.AwaitCandidateCatchUp(ctx, candidate.Name, p.setStep); err != nil {
 		return err
 	}
+	// This precedes the prewarming, because the candidate may restart to copy a slot.
+	p.setStep("waiting for the candidate's logical slots")
+	if err := r.slots.PrepareSlotHandover(ctx, candidate); err != nil {
+		return err
+	}
 	p.setStep("testing replication connections to the candidate")
 	if err := r.prober.checkMembersCanStreamFrom(ctx, r.store.Cluster, candidate.Name); err != nil {
 		return err

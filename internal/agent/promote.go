@@ -20,6 +20,7 @@ import (
 // timeline can be identified after any crash (hazard D4).
 func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
 	epoch, limit := n.lease.Epoch(), n.config.PrimaryStartTimeout
+	blocked := n.slots.SlotsToBlock(v.Server.Branch.End.Timeline, n.lineage.CreatedCurrentTimeline())
 	n.tasks.start(ctx, policy.TaskPromote, "", func(ctx context.Context, t *task) error {
 		if err := n.scripts.runPrePromote(ctx, limit); err != nil {
 			return err
@@ -29,6 +30,9 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		}
 		n.slots.LogUnreadySlots()
 		defer n.postgres.Lock()()
+		if err := n.slots.Block(ctx, blocked); err != nil {
+			return err
+		}
 		if err := n.setSyncStandbysForPromotion(ctx); err != nil {
 			return err
 		}
@@ -54,6 +58,9 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		}
 		n.tasks.clearStepDown()
 		n.writeTracker.RecordWritesStarted(begun, n.host.Now())
+		if err := n.slots.Block(ctx, blocked); err != nil {
+			n.log.Warn("failed to update PostgreSQL; will retry", "update", "replication slots", "error", err)
+		}
 		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})

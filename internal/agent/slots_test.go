@@ -96,7 +96,7 @@ func TestLastLogicalSlot(t *testing.T) {
 		const head = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"wal_level":"logical"}}`
 		b.writeConfig(head + `,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		replica := b.replica().fake
-		b.until("the slot exists", time.Minute, func() bool { return replica.State().LogicalSlots["l"] != 0 && b.healthy() })
+		b.until("the slot exists", 2*time.Minute, func() bool { return replica.State().LogicalSlots["l"] != 0 && b.healthy() })
 		replica.FailMethod("SyncSlots", errors.New(`cannot drop replication slot "l"`))
 		b.writeConfig(head + "}")
 		<-time.After(20 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/api"
@@ -43,6 +44,7 @@ type demotionParams struct {
 	patroniCandidate cluster.Member
 	targetMember     cluster.Member
 	logicalSlotLSNs  map[string]wal.LSN // positions of the logical slots
+	slotHandover     replication.SlotHandover
 	// unhealthyReason is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
 	unhealthyReason string
 }
@@ -103,7 +105,8 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 	}
 	kept := error(nil)
 	if clean {
-		kept = n.peers.AwaitPatroniCandidateCatchUp(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout)
+		kept = cmp.Or(n.slots.CheckSlotHandover(d.slotHandover),
+			n.peers.AwaitPatroniCandidateCatchUp(ctx, d.patroniCandidate, status.Control.Checkpoint.LSN, takeoverTimeout))
 	}
 	var unreleased error
 	err = n.inbox.RunInLoop(ctx, func() error {
@@ -160,6 +163,9 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	// A primary that must stop in any case does not wait: the promotion terminates whatever blocks replay.
 	if mustStop := d.targetOptional || d.unhealthyReason != ""; why == nil && !mustStop {
 		why = n.server.AwaitCandidateReplay(ctx, d.target)
+		if why == nil && d.prepared {
+			d.slotHandover, why = n.slots.ConfirmSlotHandover(ctx, d.targetMember)
+		}
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -48,6 +48,7 @@ const (
 	SourceSessions
 	SourceSlotsAhead
 	SourceWithheldSlots
+	SourceBlockedSlots
 )
 
 // Set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.

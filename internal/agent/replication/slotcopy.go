@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotCopies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their
-// files are copied from the leader, as in Patroni.
+// slotCopies tracks the logical slots that this replica can get only through a restart. Their files are copied from the
+// leader, as in Patroni. From PostgreSQL 17 on, that is needed only where slot synchronization does not reach or has stalled.
 type slotCopies struct {
 	missingSlots  []string
 	missingSince  time.Duration // when slots were first missing
@@ -21,7 +21,7 @@ type slotCopies struct {
 }
 
 // slotCopyBackoff is the backoff for copying one slot.
-type slotCopyBackoff struct{ nextAttemptAt, backoff time.Duration }
+type slotCopyBackoff struct{ attemptedAt, backoff time.Duration }
 
 const (
 	// slotCopyRestartSpacing separates the restarts of different replicas, so that each can see the previous one's.
@@ -29,6 +29,9 @@ const (
 	slotCopyMaxWait        = 5 * time.Minute // longest wait for another replica to finish its restart
 	slotCopyMinBackoff     = time.Minute     // between copies of one slot; doubles each time
 	slotCopyMaxBackoff     = 4 * time.Hour
+	newSlotSettleTime      = 5 * time.Second  // lets one restart copy slots that are created together
+	slotSyncStallTimeout   = time.Minute      // how long slot synchronization may wait for a consumer to advance
+	slotsReadyTimeout      = 45 * time.Second // how long a switchover waits for the candidate's copies
 	slotsCatchUpTimeout    = 5 * time.Second
 	slotsCatchUpInterval   = 200 * time.Millisecond // between polls of the candidate's slots
 )
@@ -54,21 +57,38 @@ func (s *Slots) slotsDueForCopy() []string {
 			stagger += slotCopyRestartSpacing
 		}
 	}
-	if now-s.missingSince < stagger {
+	candidate, since := s.Store.Failover.Candidate, s.missingSince
+	isUrgent := s.isSwitchoverPending() && (candidate == "" || candidate == s.Self.Name)
+	switch hasRecord := s.Store.Status.LogicalSlots.Timeline != 0; {
+	case isUrgent: // The leader refuses a candidate that restarts before the preparation has begun.
+		since = max(since, s.Store.FailoverRequestSeenAt)
+		stagger += slotCopyRestartSpacing
+	case hasRecord && s.Server.Version >= 170000 && s.lastDesired.Direct:
+		// A slot whose consumer is reading needs no restart. It passes the replica's catalog_xmin within two records of the running
+		// transactions, which the primary writes every 15 s.
+		stagger += slotSyncStallTimeout
+	case slices.ContainsFunc(s.missingSlots, func(name string) bool { return s.lastDesired.Wanted[name].Undeclared }):
+		stagger += newSlotSettleTime
+	}
+	if now-since < stagger {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(s.missingSlots), func(name string) bool { return now < s.backoffBySlot[name].nextAttemptAt })
+	return slices.DeleteFunc(slices.Clone(s.missingSlots), func(name string) bool {
+		last := s.backoffBySlot[name]
+		isFirstForSwitchover := isUrgent && last.attemptedAt < s.Store.FailoverRequestSeenAt
+		return now < last.attemptedAt+last.backoff && !isFirstForSwitchover
+	})
 }
 
-// otherReplicaNeedsCopy reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17
-// on, only cascading replicas do. In a standby cluster, any member may need one to remove slots.
+// otherReplicaNeedsCopy reports whether another replica may also need a restart to get logical slots. In a standby cluster,
+// any member may need one to remove slots.
 func (s *Slots) otherReplicaNeedsCopy(m cluster.Member) bool {
 	o := s.localPlanner()
 	if o.standby {
 		return true
 	}
 	o.name, o.tags = m.Name, m.Tags
-	return len(o.logicalSlotNames()) > 0 && (s.Server.Version < 170000 || len(o.replicationChain()) > 1)
+	return len(o.logicalSlotNames()) > 0
 }
 
 // DescribeSlotsAwaitingRestart lists the slots for which this replica needs a restart, or returns "".
@@ -106,23 +126,23 @@ func (s *Slots) CopyMissingSlots(ctx context.Context) {
 		}
 		for _, name := range names {
 			c := s.backoffBySlot[name]
-			if now > c.nextAttemptAt+slotCopyMaxBackoff {
+			if now > c.attemptedAt+c.backoff+slotCopyMaxBackoff {
 				c.backoff = 0
 			}
 			c.backoff = min(max(2*c.backoff, slotCopyMinBackoff), slotCopyMaxBackoff)
-			c.nextAttemptAt = now + c.backoff
+			c.attemptedAt = now
 			s.backoffBySlot[name] = c
 		}
 		s.missingSlots, s.missingSince, s.retryNeeded = nil, 0, true
 	})
 }
 
-// switchoverNeedsSlotCatchUp reports whether a recent switchover request, which wakes all members, requires the slots
-// to catch up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
-func (s *Slots) switchoverNeedsSlotCatchUp() bool {
+// isSwitchoverPending reports whether a recent switchover request, which wakes all members, requires the slots to catch up
+// quickly.
+func (s *Slots) isSwitchoverPending() bool {
 	request := s.Store.Failover
-	return s.Server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
-		s.Host.Now()-s.Store.FailoverRequestSeenAt < 2*slotsCatchUpTimeout
+	return request.Requested() && request.ScheduledAt.IsZero() &&
+		s.Host.Now()-s.Store.FailoverRequestSeenAt < slotsReadyTimeout+2*slotsCatchUpTimeout
 }
 
 // LogicalSlotTargets returns the positions that the logical slots should have on the next leader. Unless a switchover
@@ -132,7 +152,7 @@ func (s *Slots) LogicalSlotTargets() map[string]wal.LSN {
 	out, all := map[string]wal.LSN{}, s.LeaderStatus().Slots
 	for _, name := range s.localPlanner().logicalSlotNames() {
 		switch at := all[name]; {
-		case at != 0 && s.switchoverNeedsSlotCatchUp():
+		case at != 0 && s.isSwitchoverPending():
 			out[name] = at
 		case at != 0:
 			out[name] = 1

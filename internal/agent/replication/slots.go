@@ -36,6 +36,7 @@ type Slots struct {
 
 	lastDesired    postgres.DesiredSlots // the argument of the last SyncSlots
 	lastObserved   []postgres.Slot       // the server's slots before the last SyncSlots
+	lastSettings   postgres.SlotSettings // the required settings at the last SyncSlots
 	lastSyncAt     time.Duration         // time of the last SyncSlots
 	retryNeeded    bool                  // the last SyncSlots was skipped or canceled, or withheld a slot, so repeat it
 	failures       int                   // consecutive failures
@@ -43,6 +44,9 @@ type Slots struct {
 	leaderSlotLSNs map[string]wal.LSN    // positions reported by the leader, while it is polled directly
 	reportedLSNs   map[string]wal.LSN    // positions that members reported during a DCS outage
 	unreadySince   time.Duration         // since when a logical slot is not ready for a failover, or 0
+	hasAllWAL      bool                  // the lease was acquired with all WAL of the previous primary
+
+	isAlteringSubscriptions bool
 
 	consumers consumerProgress
 	ahead     slotsAhead
@@ -77,9 +81,16 @@ func (s *Slots) localPlanner() slotPlanner {
 	o := newSlotPlanner(s.Store.Cluster, s.Config.Dynamic, s.Self.Name, s.Config.Tags(),
 		isLeader || s.Server.Role == postgres.RolePrimary)
 	o.reportedLSNs = s.reportedLSNs
-	if withheld := s.withheldSlots().Names; len(withheld) > 0 {
-		o.permanentSlots = maps.Clone(o.permanentSlots)
-		maps.DeleteFunc(o.permanentSlots, func(name string, _ dynconfig.PermanentSlot) bool { return slices.Contains(withheld, name) })
+	if withheld, logical := s.withheldSlots().Names, s.logicalSlots(); len(withheld)+len(logical.Followed)+len(logical.Blocked) > 0 {
+		o.permanentSlots = map[string]dynconfig.PermanentSlot{}
+		for name, slot := range logical.Followed {
+			o.permanentSlots[name] = dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
+		}
+		maps.Copy(o.permanentSlots, s.Config.Slots)
+		maps.DeleteFunc(o.permanentSlots, func(name string, _ dynconfig.PermanentSlot) bool {
+			_, isBlocked := logical.Blocked[name]
+			return isBlocked || slices.Contains(withheld, name)
+		})
 	}
 	if slices.ContainsFunc(o.members, isKeptOnOldVersion) {
 		o.members = slices.DeleteFunc(slices.Clone(o.members), isKeptOnOldVersion)
@@ -101,10 +112,12 @@ func (s *Slots) MarkSyncDue() { s.retryNeeded = true }
 func (s *Slots) LeaderStatus() cluster.LeaderStatus {
 	seen := s.Server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retainedMemberSlots(),
-		CurrentSite: s.Self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots()}
-	wanted, _ := s.localPlanner().desiredSlots()
+		CurrentSite: s.Self.Site, Archive: s.archive.status(), UndeclaredSlots: s.undeclaredLogicalSlots(), WithheldSlots: s.withheldSlots(),
+		LogicalSlots: s.logicalSlots()}
+	planner := s.localPlanner()
+	wanted, _ := planner.desiredSlots()
 	add := func(name string, at wal.LSN) {
-		if _, permanent := s.Config.Slots[name]; at != 0 && (permanent || s.Config.MemberSlotsTTL > 0) {
+		if _, permanent := planner.permanentSlots[name]; at != 0 && (permanent || s.Config.MemberSlotsTTL > 0) {
 			st.Slots[name] = at
 		}
 	}
@@ -154,8 +167,17 @@ func (s *Slots) retainedMemberSlots() []string {
 }
 
 // OnLeaseAcquired is called when this node has acquired the lease. It restarts the retention of the previous leader's
-// slots.
-func (s *Slots) OnLeaseAcquired() { s.memberLastSeenAt = nil }
+// slots. hasAllWAL reports whether the previous leader recorded the end of its WAL, and this node has all of it.
+func (s *Slots) OnLeaseAcquired(hasAllWAL bool) {
+	s.memberLastSeenAt = nil
+	s.backoffBySlot = nil
+	s.hasAllWAL = hasAllWAL
+}
+
+// hasPermanentSlots reports whether there are slots that are declared or that follow the leader.
+func (s *Slots) hasPermanentSlots() bool {
+	return len(s.Config.Slots) > 0 || s.logicalSlots().Timeline != 0
+}
 
 // desiredSlots returns the slots that the server should have.
 func (s *Slots) desiredSlots() postgres.DesiredSlots {
@@ -173,6 +195,7 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 		held = s.archive.slotAdvanceLimit()
 	}
 	for name, slot := range w.Wanted {
+		slot.Undeclared = slot.Logical() && !s.Config.Slots[name].Logical()
 		switch {
 		case slot.Used:
 			slot.At = 0 // The slot's consumer advances it.
@@ -191,6 +214,15 @@ func (s *Slots) desiredSlots() postgres.DesiredSlots {
 	}
 	for _, m := range s.Config.IgnoreSlots {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
+	}
+	if o.selfIsLeader { // Only an operator drops the placeholder of a blocked slot.
+		published := s.Store.Status.LogicalSlots
+		for _, name := range slices.Concat(slices.Sorted(maps.Keys(published.Followed)), slices.Sorted(maps.Keys(published.Blocked))) {
+			w.Ignored = append(w.Ignored, postgres.SlotMatch{Name: name, Type: "physical"})
+		}
+		for _, name := range slices.Sorted(maps.Keys(s.logicalSlots().Blocked)) {
+			w.Ignored = append(w.Ignored, postgres.SlotMatch{Name: name})
+		}
 	}
 	s.postponeLogicalSlots(&w)
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
@@ -224,8 +256,8 @@ func (s *Slots) isSyncDue(w postgres.DesiredSlots) bool {
 	if s.retryNeeded || since >= slotSyncInterval && !s.slotsAreUpToDate(w) {
 		return true
 	}
-	if len(s.Config.Slots) > 0 && since >= max(s.Config.LoopWait, time.Second) {
-		return s.failures > 0 || !reflect.DeepEqual(w, s.lastDesired)
+	if s.hasPermanentSlots() && since >= max(s.Config.LoopWait, time.Second) {
+		return s.failures > 0 || len(s.SlotsNotReadyForFailover()) > 0 || !reflect.DeepEqual(w, s.lastDesired)
 	}
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
 }
@@ -269,7 +301,9 @@ func withoutPositions(w postgres.DesiredSlots) postgres.DesiredSlots {
 func (s *Slots) Reconcile(ctx context.Context) {
 	s.reportUndeclaredSlots()
 	s.reportWithheldSlots()
+	s.reportBlockedSlots()
 	s.reportSlotsAheadOfWAL()
+	s.synchronizeSubscriptions(ctx)
 	if !s.Server.Responding || !s.Config.Settings.UseSlots {
 		return
 	}
@@ -292,7 +326,9 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	s.lastObserved = s.Server.Slots
 	limit := max(s.timeout, slotSyncTimeout)
 	mustPublish := s.PublishesSlotsOnCreation() && s.lacksPhysicalSlot(w)
+	loop, delaysSettings := ctx, s.hasPermanentSlots() && !reflect.DeepEqual(s.Config.Settings.Slots, s.lastSettings)
 	begun := s.Postgres.TryRunInBackground(ctx, "replication slots", limit, func(ctx context.Context) error {
+		s.lastSettings = s.Config.Settings.Slots
 		if asks {
 			s.pollLeaderSlotPositions(ctx)
 			w = s.desiredSlots()
@@ -304,10 +340,14 @@ func (s *Slots) Reconcile(ctx context.Context) {
 			s.lastDroppedSlot = w.Removed
 		}
 		if asks && every == slotsCatchUpInterval {
-			sched.Sleep(ctx, s.Host, every)
-			s.Inbox.WakeLoop() // Poll again.
-		} else if len(missing) > 0 {
-			s.Inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots.
+			s.lastSyncAt = s.Host.Now()
+			s.Host.Go(func() { // The Controller must be free in between, or the settings would never be applied.
+				sched.Sleep(loop, s.Host, every)
+				s.Inbox.WakeLoop() // Poll again.
+			})
+		}
+		if len(s.slotsDueForCopy()) > 0 || delaysSettings {
+			s.Inbox.WakeLoop() // The next cycle may restart the replica to copy the missing slots, and applies the settings.
 		} else if mustPublish && err == nil && !s.retryNeeded {
 			s.Inbox.WakeLoop() // The next cycle publishes the new slot's position.
 		}
@@ -322,7 +362,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 // created it. Only the leader does, and only with permanent slots: without them, replicas apply positions once per
 // slotSyncInterval.
 func (s *Slots) PublishesSlotsOnCreation() bool {
-	return len(s.Config.Slots) > 0 && s.lease.HoldsLease()
+	return s.lease.HoldsLease() && (s.hasPermanentSlots() || s.Store.Status.LogicalSlots.Timeline != 0)
 }
 
 // lacksPhysicalSlot reports whether a physical slot of w does not exist on the server.
@@ -387,7 +427,7 @@ func (s *Slots) leaderPollInterval() (every time.Duration, ok bool) {
 	case s.Store.ReadErr != nil:
 		return max(s.Config.LoopWait, time.Second), true
 	}
-	return slotsCatchUpInterval, len(s.Config.Slots) > 0 && s.switchoverNeedsSlotCatchUp()
+	return slotsCatchUpInterval, s.hasPermanentSlots() && s.isSwitchoverPending()
 }
 
 // pollLeaderSlotPositions fetches the slot and archive positions from the leader.
@@ -419,20 +459,13 @@ func (s *Slots) RequiredSettings() postgres.SlotSettings {
 	left := s.Server.Version >= 170000 && s.Server.Role == postgres.RoleReplica &&
 		slices.ContainsFunc(s.Server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
 	out.Feedback = o.needsHotStandbyFeedback() || left
-	if len(o.logicalSlotNames()) == 0 && !left || !strings.EqualFold(s.Config.Settings.Parameters["wal_level"], "logical") {
+	if len(o.logicalSlotNames()) == 0 && !left {
 		return out
 	}
-	out.Synced = len(o.replicationChain()) == 1
-	if !o.selfIsLeader || s.Server.Version < 170000 {
-		return out
-	}
-	for _, m := range s.Store.Members {
-		slot := slotname.ForMember(m.Name)
-		votes := s.Config.SynchronousMode == "" || s.Store.Sync.Leader == "" || s.Store.Sync.IsVoter(m.Name)
-		if !m.Tags.NoFailover() && votes && s.Server.IsStreamingTo(m.Name) &&
-			slices.ContainsFunc(s.Server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
-			out.Standbys = append(out.Standbys, slot)
-		}
+	canDecode := strings.EqualFold(s.Config.Settings.Parameters["wal_level"], "logical") || s.Server.Version >= 190000
+	out.Synced = canDecode && len(o.replicationChain()) == 1
+	if !s.Server.Responding || s.Server.Version >= 170000 {
+		out.Standbys = s.awaitedSlots()
 	}
 	return out
 }
@@ -461,10 +494,9 @@ func (s *Slots) PositionsToPublish() (out map[string]wal.LSN, archived wal.LSN) 
 	return out, 0
 }
 
-// SlotsNotReadyForFailover names the permanent logical slots whose consumers would lose changes if this replica were
-// promoted now.
+// SlotsNotReadyForFailover names the leader's logical slots of which this replica should have a ready copy, and has none.
 func (s *Slots) SlotsNotReadyForFailover() []string {
-	if s.Server.Role != postgres.RoleReplica || len(s.Config.Slots) == 0 {
+	if s.Server.Role != postgres.RoleReplica || !s.hasPermanentSlots() {
 		return nil
 	}
 	ready, _ := s.PositionsToPublish()
@@ -507,10 +539,10 @@ func (s *Slots) reportUnreadySlots() {
 		text = ""
 	}
 	if text != "" {
-		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
+		text = "the consumers of these logical slots could not resume after a failover to this member: " + text
 	}
-	s.Problems.Set(problemcode.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover; "+
-		"remove a slot that is no longer needed with "+slotname.RemovalCommand("NAME"))
+	s.Problems.Set(problemcode.LogicalSlotsNotReady, text, "make sure that the consumers are running; drop a slot that is no longer "+
+		"needed on the primary, or remove a declared one with "+slotname.RemovalCommand("NAME"))
 }
 
 // LogUnreadySlots logs the slots whose consumers will lose changes. It never prevents the promotion.

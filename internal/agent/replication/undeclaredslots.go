@@ -2,7 +2,6 @@ package replication
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
@@ -13,17 +12,13 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// tableSyncSlot matches the slots that a subscriber creates and drops while it copies a table. Declaring one would make it
-// retain WAL forever.
-var tableSyncSlot = regexp.MustCompile(`^pg_\d+_sync_\d+_\d+$`)
-
 // undeclaredSlots returns the local slots that have a consumer and no copies on the other members. An unused physical slot
 // does not count, because it is usually that of a former member and about to be dropped.
 func (s *Slots) undeclaredSlots() (found []postgres.Slot) {
 	for _, slot := range s.Server.Slots {
 		hasConsumer := slot.Type == "logical" || slot.Active
-		isInternal := slot.Name == postgres.ArchiveSlot || slot.Name == slotname.ConflictDetection || tableSyncSlot.MatchString(slot.Name)
-		if hasConsumer && !isInternal && !s.Store.IsPermanentOrMemberSlot(slot.Name) {
+		isInternal := slot.Name == postgres.ArchiveSlot || slotname.IsInternal(slot.Name)
+		if hasConsumer && !isInternal && !s.Store.IsPermanentOrMemberSlot(slot.Name) && !s.isFollowed(slot) {
 			found = append(found, slot)
 		}
 	}
@@ -46,8 +41,7 @@ func (s *Slots) reportUndeclaredSlots() {
 	var found []problem.Problem
 	managesSlots := s.lease.HoldsLease() && s.Config.Settings.UseSlots
 	for _, slot := range s.undeclaredSlots() {
-		ignores := func(m dynconfig.IgnoredSlotPattern) bool { return slot.Matches(postgres.SlotMatch(m)) }
-		if !managesSlots || slices.ContainsFunc(s.Config.IgnoreSlots, ignores) {
+		if !managesSlots || s.isIgnored(slot) {
 			continue
 		}
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
@@ -62,8 +56,8 @@ func (s *Slots) reportUndeclaredSlots() {
 	s.Problems.ReplaceForSource(component.SourceUndeclaredSlots, found)
 }
 
-// SlotsLostByPromotion names the leader's logical slots, declared or not, whose consumers would lose changes if this replica
-// were promoted now.
+// SlotsLostByPromotion names the leader's logical slots, declared or not, whose consumers could not simply resume if this
+// replica were promoted now.
 func (s *Slots) SlotsLostByPromotion() []string {
 	lost := s.SlotsNotReadyForFailover()
 	for _, name := range s.Store.Status.UndeclaredSlots {
@@ -71,6 +65,9 @@ func (s *Slots) SlotsLostByPromotion() []string {
 		if ready[name] == 0 && !slices.Contains(lost, name) {
 			lost = append(lost, name)
 		}
+	}
+	if s.lease.HoldsLease() && s.Server.Role == postgres.RoleReplica {
+		lost = slices.Compact(slices.Sorted(slices.Values(append(lost, s.SlotsToBlock(0, false)...))))
 	}
 	return lost
 }

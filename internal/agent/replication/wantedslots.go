@@ -25,7 +25,7 @@ type slotPlanner struct {
 	leader         string
 	leaderStatus   cluster.LeaderStatus
 	reportedLSNs   map[string]wal.LSN // positions that members reported directly, bypassing the DCS
-	// permanentSlots holds the configured slots. standby is true in a standby cluster.
+	// permanentSlots holds the configured slots, and those that follow the leader. standby is true in a standby cluster.
 	permanentSlots map[string]dynconfig.PermanentSlot
 	standby        bool
 }

@@ -15,11 +15,14 @@ var (
 	// Remedy: Rename one of them.
 	SlotNameConflict = define("slot_name_conflict", warning)
 
-	// The leader has a logical slot, or a physical slot in use, that is not listed in `slots`. A change of leader loses
-	// it.
-	// Remedy: Run the command in the remedy; the standbys may restart to copy a logical slot. To accept the loss, list
-	// the slot in `ignore_slots`.
+	// The leader has a physical slot in use that is not listed in `slots`. A change of leader loses it. With
+	// `pgregent.patroni_defaults`, the same applies to logical slots.
+	// Remedy: Run the command in the remedy. To accept the loss, list the slot in `ignore_slots`.
 	SlotUndeclared = define("slot_undeclared", warning)
+
+	// The consumer of a logical slot could skip commits since a failover, so it gets an error instead.
+	// Remedy: [Resume the consumer, or initialize it again](docs/tasks/logical-replication.md#unblock-a-slot).
+	SlotBlocked = define("slot_blocked", warning)
 
 	// The cluster was restored, and a permanent logical slot is not created until you confirm that its consumer starts
 	// over.
@@ -33,7 +36,7 @@ var (
 	// Remedy: Stop the consumer, drop the slot, and initialize the consumer again.
 	SlotAheadOfWAL = define("slot_ahead_of_wal", critical)
 
-	// A failover to this member would lose changes for logical consumers.
+	// A failover to this member would block logical slots, of which it has no ready copy.
 	// Remedy: This usually clears within 30 s. Otherwise check that the consumers are running.
 	LogicalSlotsNotReady = define("logical_slots_not_ready", warning)
 )
