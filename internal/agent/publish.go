@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -262,8 +263,8 @@ func (n *Node) postgresHasLeaderRole() bool {
 	return n.server.Responding && (n.server.Role == postgres.RolePrimary || n.config.StandbyCluster)
 }
 
-// publishNewSlots writes the status key if the leader has a physical slot that the key does not list. The replicas take
-// the slot's position from that key, and the next renewal can be a whole loop_wait away.
+// publishNewSlots writes the status key if the leader has a physical slot that the key does not list, or if the record of its
+// logical slots has changed. The replicas take both from that key, and the next renewal can be a whole loop_wait away.
 func (n *Node) publishNewSlots(ctx context.Context) {
 	if !n.slots.PublishesSlotsOnCreation() || !n.postgresHasLeaderRole() {
 		return
@@ -280,7 +281,7 @@ func (n *Node) publishNewSlots(ctx context.Context) {
 			hasNewSlot = true
 		}
 	}
-	if !hasNewSlot {
+	if !hasNewSlot && reflect.DeepEqual(status.LogicalSlots, n.store.Status.LogicalSlots) {
 		return
 	}
 	record, _ := n.store.Snapshot.Item(lease.KeyLease)
