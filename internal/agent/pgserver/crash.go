@@ -15,6 +15,7 @@ func (s *Server) rememberPrimaryState(seen postgres.Status) {
 	case !seen.Responding:
 	case seen.Role == postgres.RolePrimary:
 		s.lastPrimary = policy.Crash{Flushed: seen.Current, CommitsWaited: cluster.WaitsForStandbys(seen.SyncCommit)}
+		s.lastPrimary.Subscribes = len(s.Subscriptions()) > 0
 		for _, slot := range seen.Slots {
 			if slot.Type == "logical" {
 				s.lastPrimary.LogicalSlots = append(s.lastPrimary.LogicalSlots, slot.Name)

@@ -23,6 +23,8 @@ type Crash struct {
 	CommitsWaited bool
 	// LogicalSlots names the server's logical replication slots.
 	LogicalSlots []string
+	// Subscribes reports whether the server had an enabled subscription.
+	Subscribes bool
 	// Ago is the time since the last process exited. Releasing a large shared memory segment can delay that.
 	Ago time.Duration
 }
@@ -147,9 +149,10 @@ func whyConsumerMayMissChanges(v View) Cause {
 
 // successorNeedsAllWAL reports whether the next leader must have all of the local WAL. In the synchronous modes, the
 // acknowledged commits suffice for clients, but the consumer of a logical slot may have read further. It would then
-// have changes that the new primary lacks.
+// have changes that the new primary lacks. An apply worker stops waiting for the standbys when the postmaster dies, and
+// confirms its commit to the publisher before it exits. The publisher would not send those rows again.
 func successorNeedsAllWAL(v View, c Config) bool {
-	return !c.isSynchronous() || len(v.Server.Crash.LogicalSlots) > 0
+	return !c.isSynchronous() || len(v.Server.Crash.LogicalSlots) > 0 || v.Server.Crash.Subscribes
 }
 
 // planCrashFailover returns the release that starts a failover, or why a failover would lose commits or be no faster.
