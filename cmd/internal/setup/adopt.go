@@ -151,7 +151,8 @@ func (s *standaloneServer) inspect(ctx context.Context, systemID string) error {
 	case rows[0][2] != "":
 		return fmt.Errorf("pgregent needs to create the role %s, which exists; rename it", rows[0][2])
 	}
-	if rows, err = ctl.QueryStrings(ctx, s.conn, "SELECT slot_name FROM pg_replication_slots WHERE NOT temporary ORDER BY 1"); err != nil {
+	if rows, err = ctl.QueryStrings(ctx, s.conn, "SELECT slot_name FROM pg_replication_slots "+
+		"WHERE NOT temporary AND slot_type = 'physical' ORDER BY 1"); err != nil {
 		return err
 	}
 	s.slots = slices.Concat(rows...)
@@ -321,7 +322,7 @@ func (s *standaloneServer) carryOverSettings(f *configFile, port int) {
 		dynconfig.ApplyPatch(f.Bootstrap, map[string]any{"postgresql": map[string]any{"parameters": s.parameters}})
 	}
 	var ignored []any
-	for _, name := range s.slots { // the agent drops slots that it does not know
+	for _, name := range s.slots { // the agent drops physical slots that it does not know
 		ignored = append(ignored, map[string]any{"name": name})
 	}
 	if ignored != nil {
