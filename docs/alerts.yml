@@ -196,19 +196,6 @@ groups:
           description: >-
             "pgregent check --verbose {{ $labels.scope }}" shows the cause. Signal 9 usually comes from the OOM killer.
 
-      - alert: PgregentSubscriptionAsynchronous
-        # The finding exists only in the synchronous modes, and unless it is acknowledged.
-        expr: |
-          group by (scope) (pgregent_asynchronous_subscriptions > 0)
-            and on (scope) pgregent_findings{code="subscription_asynchronous"}
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.scope }}: a failover can lose the rows of a subscription"
-          description: >-
-            The subscription confirms rows to its publisher before a standby has them. "pgregent check
-            {{ $labels.scope }}" prints the remedy.
-
       - alert: PgregentBackupArchiveBehind
         # The age alone is no reason to alert, because an idle cluster archives nothing.
         expr: time() - pgregent_backup_archived_timestamp_seconds > 900 and pgregent_archive_pending_bytes > 0

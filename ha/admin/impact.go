@@ -81,7 +81,8 @@ func describeLostSlots(c cluster.Cluster, member string, slots []feature.Depende
 	for _, slot := range slots {
 		declaration := dynconfig.PermanentSlot{Database: slot.Database, Plugin: slot.Plugin}
 		switch {
-		case c.IsPermanentOrMemberSlot(slot.Name), slot.Name == postgres.ArchiveSlot, slot.Name == slotname.ConflictDetection:
+		case c.IsPermanentOrMemberSlot(slot.Name), slot.Name == postgres.ArchiveSlot, slotname.IsInternal(slot.Name):
+		case declaration.Logical() && followsLeader(c, slot.Name, onLeader):
 		case how == upgraded && declaration.Logical(): // The primary's are kept, and the preflight checks name the others.
 		case how == restarted && (onLeader || standbyKeepsUndeclaredSlot(c, slot)):
 		default:
@@ -90,6 +91,13 @@ func describeLostSlots(c cluster.Cluster, member string, slots []feature.Depende
 		}
 	}
 	return texts
+}
+
+// followsLeader reports whether a logical slot survives without being declared. The leader publishes the exceptions, so a slot
+// that it has not published yet counts. A Patroni member keeps no copy.
+func followsLeader(c cluster.Cluster, slot string, onLeader bool) bool {
+	_, isCopy := c.Status.LogicalSlots.Followed[slot]
+	return isCopy && !onLeader || onLeader && !c.HasPatroniMember() && !slices.Contains(c.Status.UndeclaredSlots, slot)
 }
 
 // standbyKeepsUndeclaredSlot reports whether a standby keeps an undeclared slot while its consumer is disconnected.

@@ -27,7 +27,7 @@ type LeaderChangePlan struct {
 	Candidates []Candidate
 	// Loss is nil if the cluster has a leader, or if the candidate is known to have all of the previous leader's WAL.
 	Loss *WALLoss
-	// UnreadySlots names the logical slots of which the new leader has no ready copy. Their consumers may miss changes.
+	// UnreadySlots names the logical slots of which the new leader has no ready copy. Their consumers may be unable to resume.
 	UnreadySlots []string
 }
 
@@ -118,7 +118,7 @@ func (c *Client) addPrimaryShutdownImpact(ctx context.Context, s ops.State, f cl
 // logicalSlotsMissingOnCandidate returns the logical slots that the requested candidate, or else the best one, lacks,
 // with a warning if there are any.
 func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State, f cluster.Failover) (slots, warnings []string) {
-	if len(s.Config.Slots)+len(s.Status.UndeclaredSlots) == 0 {
+	if len(s.CopiedLogicalSlots())+len(s.Status.UndeclaredSlots) == 0 {
 		return nil, nil
 	}
 	statuses := c.rest.Poll(ctx, s.Members)
@@ -126,6 +126,11 @@ func (c *Client) logicalSlotsMissingOnCandidate(ctx context.Context, s ops.State
 	next := health.Forecast{Leader: cmp.Or(f.Candidate, best)}
 	if i := slices.IndexFunc(statuses, func(r api.PollResult) bool { return r.Member == next.Leader }); i >= 0 {
 		next.UnreadySlots = forecast.UnreadyLogicalSlots(s.Cluster, statuses[i])
+	}
+	if isSwitchover := f.Leader != ""; isSwitchover { // It waits for the copies of these slots, and is refused without them.
+		next.UnreadySlots = slices.DeleteFunc(next.UnreadySlots, func(name string) bool {
+			return s.Status.LogicalSlots.Followed[name].Plugin != ""
+		})
 	}
 	if len(next.UnreadySlots) == 0 {
 		return nil, nil

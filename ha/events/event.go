@@ -76,9 +76,9 @@ type PreviousLeader struct {
 	// reports that none were missing, because the leader published its end of WAL when it released the lease.
 	MissingBytes int64 `json:"missing_bytes,omitempty"`
 	Complete     bool  `json:"complete,omitempty"`
-	// UnreadySlots names the leader's logical slots of which the successor had no ready copy at its promotion.
+	// UnreadySlots names the leader's logical slots of which the successor had no ready copy at its promotion, or that it blocked.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
-	// Subscriptions names the subscriptions that were enabled at the promotion.
+	// Subscriptions names the subscriptions that were enabled at the promotion, and did not wait for standbys.
 	Subscriptions []string `json:"subscriptions,omitempty"`
 	// Crashed reports that the leader released the lease after its PostgreSQL had crashed, instead of recovering.
 	Crashed bool `json:"crashed,omitempty"`

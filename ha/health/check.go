@@ -57,8 +57,6 @@ type Failover struct {
 	LagBytes       int64 `json:"lag_bytes"`
 	// UnreadySlots names the logical slots of which Candidate has no ready copy.
 	UnreadySlots []string `json:"unready_slots,omitempty"`
-	// Subscriptions names the subscriptions whose latest rows may be lost, even if MayLoseCommits is false.
-	Subscriptions []string `json:"subscriptions,omitempty"`
 	// Unreplicated reports whether the new leader would acknowledge commits without a synchronous standby.
 	Unreplicated bool `json:"unreplicated,omitempty"`
 	// HeldStandbys names the standbys that the new leader would need, but whose replay is delayed or paused.
@@ -225,9 +223,9 @@ func (r CheckResult) describeFailover() string {
 		loss += "; unlogged tables would be emptied"
 	}
 	predicted := Forecast{Leader: f.Candidate, OtherCandidates: f.OtherCandidates, ReplayBacklog: f.ReplayBacklogBytes,
-		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys, Subscriptions: f.Subscriptions,
+		UnreadySlots: f.UnreadySlots, Unreplicated: f.Unreplicated, HeldStandbys: f.HeldStandbys,
 		Assumptions: f.Assumptions}
-	if logical := predicted.DescribeLogicalLoss(); logical != "" {
+	if logical := predicted.DescribeUnreadySlots(); logical != "" {
 		loss += "; " + logical
 	}
 	if redundancy := predicted.DescribeRedundancy(); redundancy != "" {

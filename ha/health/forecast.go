@@ -29,11 +29,8 @@ type Forecast struct {
 	// ReplayBacklog is the largest number of WAL bytes that Leader or one of OtherCandidates must replay before its
 	// promotion, or 0 if that is negligible.
 	ReplayBacklog int64
-	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may miss changes.
+	// UnreadySlots names the logical slots of which Leader has no ready copy. Their consumers may be unable to resume.
 	UnreadySlots []string
-	// Subscriptions names the subscriptions whose latest rows Leader may lack, even if Loses is false. The publishers would
-	// not send them again.
-	Subscriptions []string
 	// Unreplicated reports whether a new leader would acknowledge commits without a synchronous standby, although
 	// synchronous_mode is on.
 	Unreplicated bool
@@ -80,20 +77,8 @@ func (f Forecast) DescribeUnreadySlots() string {
 	if len(f.UnreadySlots) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("consumers of logical slots may miss changes, because %s has no ready copy of %s",
+	return fmt.Sprintf("consumers of logical slots may be unable to resume, because %s has no ready copy of %s",
 		strings.Join(append([]string{f.Leader}, f.OtherCandidates...), " or "), strings.Join(f.UnreadySlots, ", "))
-}
-
-// DescribeLogicalLoss returns the clauses about UnreadySlots and Subscriptions, or "" if there are none.
-func (f Forecast) DescribeLogicalLoss() string {
-	text := f.DescribeUnreadySlots()
-	if len(f.Subscriptions) == 0 {
-		return text
-	}
-	if text != "" {
-		text += "; "
-	}
-	return text + "the latest rows received by subscription " + strings.Join(f.Subscriptions, ", ") + " may be lost"
 }
 
 // DescribeRedundancy returns a clause about Unreplicated and HeldStandbys, or "" if there is nothing to say.

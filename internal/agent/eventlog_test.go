@@ -86,7 +86,7 @@ func TestEventsOnHungDisk(t *testing.T) {
 	})
 }
 
-// The promotion of a standby without a logical slot is forecast, and reported afterwards.
+// The promotion of a standby without a logical slot is forecast. A switchover is refused, and a failover is reported afterwards.
 func TestPromotionWithoutLogicalSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -108,11 +108,14 @@ func TestPromotionWithoutLogicalSlot(t *testing.T) {
 		require.Equal(t, []string{"l"}, f.UnreadySlots)
 
 		b.ask(old.name, next.name)
+		<-time.After(time.Minute) // longer than a switchover waits for the slot
+		require.Same(t, old, b.leader())
+		b.ask("", next.name)
 		b.until("the member is the leader", time.Minute, func() bool { return b.leader() == next && b.healthy() })
 		o, err := next.node.Overview(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, []string{"l"}, o.Outages[0].Loss.Slots)
-		require.Contains(t, o.Outages[0].Loss.Text, next.name+" had no ready copy of l")
+		require.Contains(t, o.Outages[0].Loss.Text, next.name+" had no safe copy of l")
 		require.NotContains(t, o.Outages[0].Advice, "No action")
 	})
 }

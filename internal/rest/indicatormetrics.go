@@ -2,7 +2,6 @@ package rest
 
 import (
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
 // indicatorMetrics returns the metrics for feature.Indicators. They are absent while there is no current sample.
@@ -37,13 +36,6 @@ func indicatorMetrics() []Metric {
 					used = max(used, sequence.Used)
 				}
 				return used
-			}),
-		indicator("pgregent_asynchronous_subscriptions", "Number of subscriptions that confirm rows without waiting for a standby.",
-			func(i *feature.Indicators) (count float64) {
-				for _, s := range i.Subscriptions {
-					count += valueIf(!cluster.WaitsForStandbys(s.SynchronousCommit), 1)
-				}
-				return count
 			}),
 	}
 }

@@ -85,7 +85,7 @@ func TestAlerts(t *testing.T) {
 			c.sampleTrouble()
 			c.advance(8 * time.Minute)
 		}, map[string]int{critical: 1, "PgregentWraparoundApproaching": 1, "PgregentAutovacuumOff": 1, "PgregentCollationStale": 1,
-			"PgregentSequenceNearEnd": 1, "PgregentSubscriptionAsynchronous": 1}},
+			"PgregentSequenceNearEnd": 1}},
 		{"acknowledged trouble", map[string]any{"acknowledged_findings": []any{"autovacuum_off"}}, func(c *testCluster) {
 			c.sampleTrouble()
 			c.advance(8 * time.Minute)

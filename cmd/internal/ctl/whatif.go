@@ -144,10 +144,10 @@ func forecastTable(forecasts []health.Forecast, format string) table {
 	return t
 }
 
-// describeDataLoss describes which commits may be lost, for clients, for the consumers of logical slots or for subscriptions.
+// describeDataLoss describes which commits may be lost, for clients or for the consumers of logical slots.
 func describeDataLoss(f health.Forecast) string {
 	commits := fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
-	switch logical := f.DescribeLogicalLoss(); {
+	switch logical := f.DescribeUnreadySlots(); {
 	case f.Leader == "":
 		return ""
 	case !f.Loses:

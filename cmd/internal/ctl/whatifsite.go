@@ -37,7 +37,7 @@ func siteForecastTable(forecasts []health.SiteForecast, format string) table {
 // describeSiteDataLoss is like describeDataLoss, but also covers a cluster that is left without a leader.
 func describeSiteDataLoss(f health.SiteForecast) string {
 	switch {
-	case f.Loses, len(f.Subscriptions) > 0:
+	case f.Loses:
 		return describeDataLoss(f.Forecast)
 	case f.CommitsSurvive:
 		return "none"

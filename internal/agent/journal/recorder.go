@@ -65,7 +65,7 @@ type CycleSnapshot struct {
 	CommitsWait bool
 	// UnreadySlots names the logical slots whose consumers would miss changes if this node were promoted now.
 	UnreadySlots []string
-	// Subscriptions names the enabled subscriptions.
+	// Subscriptions names the enabled subscriptions that do not wait for standbys.
 	Subscriptions []string
 
 	// Log.RecordCycle fills in the remaining fields.

@@ -301,7 +301,7 @@ func (e *evaluation) checkAvailability() *Failover {
 	failover := &Failover{Possible: predicted.Leader != "", Candidate: predicted.Leader, Obstacle: oneLine(predicted.Why),
 		MayLoseCommits: predicted.Loses, LagBytes: predicted.Lacks,
 		UnreadySlots: predicted.UnreadySlots, OtherCandidates: predicted.OtherCandidates, ReplayBacklogBytes: predicted.ReplayBacklog,
-		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys, Subscriptions: predicted.Subscriptions,
+		Unreplicated: predicted.Unreplicated, HeldStandbys: predicted.HeldStandbys,
 		Assumptions: predicted.Assumptions}
 	if failover.Possible && e.clusterState.Config.StandbyCluster {
 		failover.Obstacle = "" // a standby cluster never accepts writes

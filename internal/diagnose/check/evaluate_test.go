@@ -608,7 +608,7 @@ func TestFailoverNamesUnreadySlots(t *testing.T) {
 	f := healthy()
 	f.configure(`,"slots":{"orders":{"type":"logical","database":"shop","plugin":"pgoutput"}}`)
 	f.keys["status"] = `{"optime":5000,"slots":{"orders":3000}}`
-	require.Contains(t, f.evaluate().Text(), "may miss changes, because pg2 has no ready copy of orders\n")
+	require.Contains(t, f.evaluate().Text(), "may be unable to resume, because pg2 has no ready copy of orders\n")
 }
 
 // The agent creates a dropped permanent slot again, so only edit-config resolves these findings for a retired consumer.

@@ -22,7 +22,7 @@ func (s *clusterView) withAdvice(outages []incident.Outage) []incident.Outage {
 		}
 		if len(o.Loss.Slots) > 0 {
 			o.Advice = strings.TrimPrefix(o.Advice, adviceNoAction)
-			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + "."
+			o.Advice += " Resynchronize the consumers of " + strings.Join(o.Loss.Slots, ", ") + ", unless `pgregent check` shows how to resume them."
 		}
 	}
 	return outages

@@ -174,7 +174,7 @@ func describeForecast(f health.Forecast, leader string) string {
 	if f.Loses {
 		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", formatCount(f.Lacks, "byte"))
 	}
-	if logical := f.DescribeLogicalLoss(); logical != "" {
+	if logical := f.DescribeUnreadySlots(); logical != "" {
 		lost += "; " + logical
 	}
 	if redundancy := f.DescribeRedundancy(); redundancy != "" {

@@ -31,7 +31,6 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 	var fatal []string
 	var why string
 	losesCommits := false
-	subscribes := false
 	assuming := ""
 	for _, name := range machines {
 		f, _, next := simulateFailure(snap, statuses, []string{name})
@@ -40,7 +39,6 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 		}
 		assuming = cmp.Or(assuming, f.DescribeAssumptions())
 		losesCommits = losesCommits || f.Loses
-		subscribes = subscribes || len(f.Subscriptions) > 0
 		if survives := f.Writes || f.Leader != "" && c.Config.StandbyCluster; !survives {
 			fatal = append(fatal, name)
 			if why == "" || name == c.Leader.Name {
@@ -59,8 +57,6 @@ func DescribeFaultTolerance(snap dcs.Snapshot, statuses []api.PollResult) string
 		return "The cluster does not survive the loss of " + strings.Join(fatal, " or ") + " automatically: " + why
 	case losesCommits:
 		return survives + ", but a failover can lose the latest commits"
-	case subscribes:
-		return survives + ", but a failover can lose the latest rows of a subscription"
 	}
 	return survives + " without losing an acknowledged commit"
 }

@@ -75,7 +75,6 @@ func simulateOutcome(snap dcs.Snapshot, statuses []api.PollResult, lost []string
 	if leaderChanges {
 		f.Loses, f.Lacks = w.mayLoseCommits(next)
 		f.UnreadySlots = UnreadyLogicalSlots(now, next.PollResult)
-		f.Subscriptions = api.SubscriptionNames(w.subscriptions())
 		f.ReplayBacklog = replayBacklog(next.PollResult)
 		for _, s := range w.alternativeSuccessors(next) {
 			f.OtherCandidates = append(f.OtherCandidates, s.Member)
@@ -132,12 +131,7 @@ func UnreadyLogicalSlots(c cluster.Cluster, standby api.PollResult) (names []str
 	if own == nil || !peer.InRecovery || own.WasPrimary {
 		return nil
 	}
-	names = slices.Clone(c.Status.UndeclaredSlots)
-	for name, slot := range c.Config.Slots {
-		if slot.Logical() && c.Status.Slots[name] != 0 {
-			names = append(names, name)
-		}
-	}
+	names = slices.Concat(c.Status.UndeclaredSlots, c.CopiedLogicalSlots())
 	names = slices.DeleteFunc(names, func(name string) bool { return slices.Contains(peer.ReadySlotNames, name) })
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }

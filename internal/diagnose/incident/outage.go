@@ -52,7 +52,7 @@ func (h *history) outageBetween(last, next term) Outage {
 			l.RestoredTo, o.To)}
 	}
 	if o.Loss.Slots = l.UnreadySlots; len(l.UnreadySlots) > 0 {
-		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may have missed changes, because %s had no ready copy of %s",
+		o.Loss.Text += fmt.Sprintf("; consumers of logical slots may be unable to resume, because %s had no safe copy of %s",
 			o.To, strings.Join(o.Loss.Slots, ", "))
 	}
 	o.Loss = withSubscriptionLoss(o.Loss, l)

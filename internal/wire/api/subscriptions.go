@@ -4,12 +4,15 @@ import (
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
 
-// SubscriptionNames returns the sorted names of the subscriptions.
+// SubscriptionNames returns the sorted names of the subscriptions that do not wait for standbys.
 func SubscriptionNames(subscriptions []feature.Subscription) (names []string) {
 	for _, s := range subscriptions {
-		names = append(names, s.Name)
+		if !cluster.WaitsForStandbys(s.SynchronousCommit) {
+			names = append(names, s.Name)
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
