@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/rig"
 )
@@ -21,7 +22,7 @@ import (
 // TestConsumer reads a permanent logical slot under write load while the leader changes through a machine failure that
 // loses the latest commits, a switchover, or a killed agent. At the end the ledger must contain every commit exactly
 // once (hazard B16). With PostgreSQL 17 or later, the consumer never receives a commit that a new leader lacks. With
-// earlier versions it does after a machine failure, and detects this.
+// earlier versions it does after a machine failure. It detects this, so its blocked slot can be resumed.
 //
 // PROVE=full performs 15 leader changes each with PostgreSQL 15 (slot copies) and 18 (failover slots). PG=18 selects
 // one version, and CHANGES=n overrides the number.
@@ -178,6 +179,9 @@ func (f *reading) change(i int) {
 		return slices.ContainsFunc(f.c.OtherNodes(old), (*rig.Node).IsPrimary)
 	})
 	outage := f.writers[0].AwaitLongestOutage(began, time.Minute)
+	if !f.native && what == "machine lost" {
+		f.unblock()
+	}
 	if !old.Running() {
 		old.Start()
 	}
@@ -193,6 +197,14 @@ func (f *reading) change(i int) {
 	} else {
 		require.NotZero(f.t, ahead, "the new leader had stopped receiving, so the consumer must have commits that it lacks")
 	}
+}
+
+// unblock puts the held slot back in the place of the blocked one.
+func (f *reading) unblock() {
+	f.t.Helper()
+	leader := f.c.AwaitLeader()
+	rig.Eventually(f.t, time.Minute, "the slot is blocked", func() bool { return leader.HasProblem(problemcode.SlotBlocked) })
+	ask(f.t, leader, "select pg_drop_replication_slot('ledger'), pg_copy_logical_replication_slot('pgregent_held_ledger', 'ledger')")
 }
 
 // loseStandby kills or freezes a standby that the consumer waits for. The consumer must continue without it.

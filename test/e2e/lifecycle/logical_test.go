@@ -13,37 +13,73 @@ import (
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
-// TestSubscriberFailover checks that no command promises the rows of a subscription, and that the printed remedy keeps a
-// row that only the lost leader had received.
+// TestSubscriberFailover checks that a subscription with the default options gets a row again that only the lost leader had
+// received, and that one which is set not to wait is reported.
 func TestSubscriberFailover(t *testing.T) {
 	c := initrig.New(t)
 	pg1 := c.Init("pg1", "--set", "synchronous_mode_strict=true")
 	pg2 := c.Join("pg2")
 	c.Join("pg3")
 	c.AwaitHealthy()
-	publisher := c.Subscribe("")
-	awaitCommandOutput(t, pg1, "subscription orders", "whatif", "--lost", "pg1")
-	finding := awaitFinding(pg1, "subscription_asynchronous")
+	publisher := c.Subscribe(", synchronous_commit = local")
+	awaitFinding(pg1, problemcode.SubscriptionAsynchronous)
 	require.True(t, checkResult(pg1).Failover.MayLoseCommits)
 
-	c.Exec(strings.Split(finding.Remedy, "`")[1])
+	conninfo := selectText(pg1, "quote_literal(subconninfo) FROM pg_subscription")
+	c.Exec("DROP SUBSCRIPTION orders")
+	c.Exec(`CREATE SUBSCRIPTION "new ""orders"";" CONNECTION ` + conninfo + " PUBLICATION p WITH (copy_data = false, slot_name = orders)")
+	pg1.AwaitValue("SELECT subsynccommit FROM pg_subscription", "on")
 	awaitCheckOK(pg1)
-	require.Equal(t, []string{"orders"}, checkResult(pg1).Failover.Subscriptions)
 	publisher.Cluster.Exec("INSERT INTO t VALUES (1)")
 	pg2.AwaitValue("SELECT count(*) FROM t", "1")
 
-	for _, sender := range strings.Fields(selectText(pg1, "string_agg(pid::text, ' ') FROM pg_stat_replication")) {
-		pid, err := strconv.Atoi(sender)
-		require.NoError(t, err)
-		require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
-	}
-	publisher.Cluster.Exec("INSERT INTO t VALUES (2)")
-	pg1.AwaitValue("SELECT wait_event FROM pg_stat_activity JOIN pg_stat_subscription USING (pid)", "SyncRep")
+	// When a machine is lost, the worker does not outlive the postmaster.
+	require.NoError(t, syscall.Kill(applyUnreplicatedRow(pg1, publisher), syscall.SIGSTOP))
 	pg1.Kill()
 	publisher.Cluster.Exec("INSERT INTO t VALUES (3)")
 	pg2.AwaitValue("SELECT array_agg(i ORDER BY i) FROM t", "{1,2,3}")
-	initrig.Await(func() bool { out, _ := pg2.Command("explain"); return strings.Contains(out, "failover from pg1") })
-	require.Contains(t, strings.Join(strings.Fields(pg2.Run("explain")), " "), "subscription orders may be missing")
+}
+
+// TestSubscriberCrash kills only the postmaster. That ends the apply worker's wait for the standbys, and the worker confirms a row
+// that they lack.
+func TestSubscriberCrash(t *testing.T) {
+	c := initrig.New(t)
+	pg1 := c.Init("pg1", "--set", "crash_failover_threshold=0")
+	pg2 := c.Join("pg2")
+	c.Join("pg3")
+	c.AwaitHealthy()
+	publisher := c.Subscribe("")
+	pg1.AwaitValue("SELECT subsynccommit FROM pg_subscription", "on")
+	awaitCheckOK(pg1)
+	publisher.Cluster.Exec("INSERT INTO t VALUES (1)")
+	pg2.AwaitValue("SELECT count(*) FROM t", "1")
+
+	postmaster := selectText(pg1, "split_part(pg_read_file('postmaster.pid'), E'\\n', 1)")
+	senders := selectText(pg1, "string_agg(pid::text, ' ') FROM pg_stat_replication")
+	applyUnreplicatedRow(pg1, publisher)
+	signalAll(t, syscall.SIGKILL, postmaster+" "+senders)
+	publisher.Cluster.Exec("INSERT INTO t VALUES (3)")
+	pg2.AwaitValue("SELECT array_agg(i ORDER BY i) FROM t", "{1,2,3}")
+}
+
+// applyUnreplicatedRow stops the leader's WAL senders and publishes row 2. It returns the apply worker once that waits for them.
+func applyUnreplicatedRow(leader, publisher *initrig.Member) (pid int) {
+	t := leader.Cluster.T
+	signalAll(t, syscall.SIGSTOP, selectText(leader, "string_agg(pid::text, ' ') FROM pg_stat_replication"))
+	publisher.Cluster.Exec("INSERT INTO t VALUES (2)")
+	leader.AwaitValue("SELECT wait_event FROM pg_stat_activity JOIN pg_stat_subscription USING (pid)", "SyncRep")
+	pid, err := strconv.Atoi(selectText(leader, "pid::text FROM pg_stat_subscription"))
+	require.NoError(t, err)
+	return pid
+}
+
+// signalAll sends a signal to a list of process IDs.
+func signalAll(t testing.TB, signal syscall.Signal, pids string) {
+	for text := range strings.FieldsSeq(pids) {
+		pid, err := strconv.Atoi(text)
+		require.NoError(t, err)
+		require.NoError(t, syscall.Kill(pid, signal))
+	}
 }
 
 // TestConflictDetectionSlot checks that a former primary does not hold back vacuum with the slot of retain_dead_tuples.

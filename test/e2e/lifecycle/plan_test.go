@@ -45,7 +45,8 @@ func execAndKeepSession(t *testing.T, m *initrig.Member, sql string) *pgx.Conn {
 // TestPlansAndResults checks what planned operations announce, refuse and report.
 func TestPlansAndResults(t *testing.T) {
 	c := initrig.New(t)
-	c.Init("pg1", "--set", "postgresql.parameters.wal_level=logical", "--set", "postgresql.parameters.max_connections=25")
+	c.Init("pg1", "--set", "postgresql.parameters.wal_level=logical", "--set", "postgresql.parameters.max_connections=25",
+		"--set", "ignore_slots=[{name: cdc}]")
 	c.Join("pg2")
 	c.Join("pg3")
 	c.AwaitHealthy()
@@ -82,7 +83,7 @@ func testPlanNamesDependents(t *testing.T, c *initrig.Cluster) {
 	restart := awaitCommandOutput(t, pg1, `"batch"`, "restart", "pg1", "--dry-run")
 	require.Contains(t, restart, `"site2"`)
 	require.NotContains(t, restart, "slot", "a restart keeps the slots")
-	require.Contains(t, pg1.Run("restart", "--rolling", "--dry-run"), `slot "cdc"`)
+	awaitCommandOutput(t, pg1, `slot "cdc"`, "restart", "--rolling", "--dry-run")
 	upgrade, _ := pg1.Command("upgrade", "--to", "17") // The plan precedes the prompt, which gets no answer.
 	require.Regexp(t, `(?s)slot "dr".*"site2".*cannot follow.*"batch"`, upgrade)
 	require.NotContains(t, upgrade, "cdc", "an upgrade keeps logical slots")

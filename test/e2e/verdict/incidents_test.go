@@ -94,7 +94,7 @@ var incidents = []condition{{
 }, {
 	name: "subscription-commits-asynchronously",
 	inject: steps(build(), func(b *testbed) error {
-		b.Subscribe("")
+		b.Subscribe(", synchronous_commit = local")
 		return nil
 	}),
 	names: "ALTER SUBSCRIPTION",
