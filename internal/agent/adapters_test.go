@@ -29,6 +29,7 @@ func (c allCapabilities) Capabilities() postgres.Capabilities {
 	features := feature.Of(caps)
 	features.Profile = c
 	features.ProbeSessions = c
+	features.Logical = c
 	caps.Features = features
 	caps.WatchExits = c
 	caps.StandbySignal = c
@@ -44,6 +45,12 @@ func (allCapabilities) Profile(context.Context) (feature.Profile, error) {
 func (allCapabilities) ProbeSession(context.Context) feature.SessionResult {
 	return feature.SessionResult{}
 }
+
+func (allCapabilities) BlockSlots(context.Context, []string) error { return nil }
+
+func (allCapabilities) StoredLogicalSlots() ([]string, error) { return nil, nil }
+
+func (allCapabilities) SynchronizeSubscriptions(context.Context) error { return nil }
 
 func (allCapabilities) AwaitExit(context.Context, postgres.Status) error { return nil }
 

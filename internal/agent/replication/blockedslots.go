@@ -62,11 +62,13 @@ func (s *Slots) reportBlockedSlots() {
 	var found []problem.Problem
 	if blocked := s.logicalSlots().Blocked; s.lease.HoldsLease() && s.Server.Role == postgres.RolePrimary {
 		for _, name := range slices.Sorted(maps.Keys(blocked)) {
-			drop, held := fmt.Sprintf("SELECT pg_drop_replication_slot('%s')", name), slotname.Held(name)
-			remedy := "make the consumer discard its position and its data, and then run `" + drop + "`"
+			held := slotname.Held(name)
+			remedy := fmt.Sprintf("reset the consumer, and if it has discarded its position and its data, run "+
+				"`SELECT pg_drop_replication_slot('%s')`", name)
 			if i := slices.IndexFunc(s.Server.Slots, func(slot postgres.Slot) bool { return slot.Name == held }); i >= 0 {
-				remedy = fmt.Sprintf("if the consumer's position is at most %v, run `%s, pg_copy_logical_replication_slot('%s', '%s')` in "+
-					"database %q; otherwise %s", blocked[name], drop, held, name, s.Server.Slots[i].Database, remedy)
+				remedy = fmt.Sprintf("if the consumer's position is at most %v, run `SELECT pg_drop_replication_slot('%s'), "+
+					"pg_copy_logical_replication_slot('%s', '%[2]s')` in database %[4]q; otherwise %s",
+					blocked[name], name, held, s.Server.Slots[i].Database, remedy)
 			}
 			found = append(found, problem.Problem{
 				Code:    problemcode.SlotBlocked,

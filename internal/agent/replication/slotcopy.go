@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -44,6 +45,15 @@ func (s *Slots) recordMissingSlots(missing []string) {
 		s.missingSince = max(s.Host.Now(), 1)
 	}
 	s.missingSlots = missing
+}
+
+// forgetCopiesOfRemovedSlots ends the backoff of the slots that are gone. A new slot of the same name, as after a slot was blocked,
+// is not a copy that has failed.
+func (s *Slots) forgetCopiesOfRemovedSlots(w postgres.DesiredSlots) {
+	maps.DeleteFunc(s.backoffBySlot, func(name string, _ slotCopyBackoff) bool {
+		exists := slices.ContainsFunc(s.Server.Slots, func(slot postgres.Slot) bool { return slot.Name == name })
+		return !exists && !w.Wanted[name].Logical()
+	})
 }
 
 // slotsDueForCopy returns the missing slots that are due to be copied.

@@ -319,6 +319,7 @@ func (s *Slots) Reconcile(ctx context.Context) {
 	}
 	w := s.desiredSlots()
 	s.reportUnreadySlots()
+	s.forgetCopiesOfRemovedSlots(w)
 	if !s.isSyncDue(w) && !(asks && s.Host.Now()-s.lastSyncAt >= every) {
 		return
 	}

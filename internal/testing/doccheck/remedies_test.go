@@ -22,6 +22,7 @@ var evidence = map[string]string{
 	"internal/agent/blocked.go":                     "the member has diverged and has not been rewound",
 	"internal/agent/bootstrap.go":                   "this member's bootstrap has failed",
 	"internal/agent/dataproblems.go":                "a rewind has failed, or a part of the data directory is missing",
+	"internal/agent/replication/blockedslots.go":    "the slot is the placeholder of a blocked slot, and has no position",
 	"internal/agent/replication/walavailability.go": "the leader has removed WAL that the replica needs",
 	"internal/core/planned/upgradesupervise.go":     "the replica differs from the primary in data_checksums",
 	"internal/core/policy/bootstrap.go":             "the DCS has lost its keys, and no member may lead",
