@@ -58,6 +58,9 @@ func others(machines []*machine, m *machine) []*machine {
 func (c *cluster) create() error {
 	first := c.members[0]
 	settings := []string{"--backup", repository}
+	if c.options.witness { // Two data members have to choose. A later --set overrides this.
+		settings = append(settings, "--set", "synchronous_mode_strict=false")
+	}
 	for _, setting := range c.options.settings {
 		settings = append(settings, "--set", setting)
 	}
