@@ -53,6 +53,9 @@
 // For further members, start the same program on other machines, with their own names and addresses. If the program is killed,
 // the others wait for its lease to expire; ha.ReleaseLease lets them take over at once.
 //
+// From the first standby on, a commit is acknowledged only when a standby has it, so a failover loses none. Run three members, so that
+// writes continue while one is down. ha.Config.Bootstrap selects other modes.
+//
 // # A callback
 //
 // Clients must find the new primary after a failover. A callback moves whatever leads them there. The subpackages of callbacks

@@ -74,8 +74,12 @@ type Config struct {
 	DatabaseUsers map[string]string
 
 	// Bootstrap is the dynamic configuration of a new cluster, like bootstrap.dcs in Patroni. Durations are whole
-	// seconds. The defaults for ttl, loop_wait and retry_timeout are 8, 2 and 3.
+	// seconds. The defaults for ttl, loop_wait and retry_timeout are 8, 2 and 3. Unless it says otherwise, synchronous_mode is quorum,
+	// synchronous_mode_strict is auto, and failsafe_mode and commit_hold are on.
 	Bootstrap map[string]any
+	// PatroniDefaults selects Patroni's defaults where pgregent's are safer: a new cluster has synchronous_mode,
+	// synchronous_mode_strict and commit_hold off, unless Bootstrap sets them. A failover can then lose commits.
+	PatroniDefaults bool
 	// NoBootstrap prevents the node from creating a cluster. It waits for another member to do so.
 	NoBootstrap bool
 	// BootstrapFromBackup says that the controller creates a cluster by restoring a backup. A former member without data then
@@ -189,6 +193,7 @@ func (c Config) agentConfig() agent.Config {
 			Local:             c.Local,
 			Tags:              cluster.Tags(c.Tags),
 			Bootstrap:         c.Bootstrap,
+			PatroniDefaults:   c.PatroniDefaults,
 			NoBootstrap:       c.NoBootstrap,
 			ForbidDCSCommands: c.ForbidDCSCommands,
 			Warnings:          c.Warnings,

@@ -214,6 +214,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Peers:   peers,
 		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: ha.Tags(c.Tags),
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.BootstrapDCS, AllowInvalidBootstrap: true, Local: c.LocalSettings,
+		PatroniDefaults:     c.PatroniDefaults,
 		BootstrapFromBackup: c.PostgreSQL.Bootstrap.Name != "",
 		Backups:             d.newBackupTool(),
 		DatabaseUsers:       databaseUsers(c),

@@ -212,7 +212,7 @@ pgregent show-config --protected`,
 	"pgregent edit-config": `
 # Open the configuration in $EDITOR.
 pgregent edit-config
-pgregent edit-config --set synchronous_mode=true --pg work_mem=8MB
+pgregent edit-config --set synchronous_node_count=2 --pg work_mem=8MB
 # Change pg_hba, libraries and commands on all members.
 pgregent edit-config --protected
 pgregent edit-config --protected --pg shared_preload_libraries=pg_stat_statements

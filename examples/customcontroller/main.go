@@ -61,7 +61,7 @@ func main() {
 		},
 		// New refuses the defaults of these two settings, because they need capabilities.
 		NoBootstrap: true,
-		Bootstrap:   map[string]any{"postgresql": map[string]any{"use_slots": false}},
+		Bootstrap:   map[string]any{"synchronous_mode": false, "postgresql": map[string]any{"use_slots": false}},
 
 		APIURL: "http://" + api + "/patroni",
 		Peers:  rest.ClientOptions{Username: "admin", Password: apiPassword},

@@ -13,7 +13,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	program.Main(func() { member.Run(func(*ha.Config) {}) })
+	// The test has two members, and writes while one of them is stopped.
+	program.Main(func() {
+		member.Run(func(c *ha.Config) { c.Bootstrap = map[string]any{"synchronous_mode_strict": false} })
+	})
 	os.Exit(postgrestest.Main(m))
 }
 

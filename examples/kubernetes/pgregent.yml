@@ -58,6 +58,8 @@ bootstrap:
     retry_timeout: 3
     failsafe_mode: true
     synchronous_mode: quorum
+    synchronous_mode_strict: auto
+    commit_hold: true
     early_failover: true
     postgresql:
       use_pg_rewind: true

@@ -40,6 +40,9 @@ func (c *Client) PlanConfigChange(ctx context.Context, change ConfigChange) (Con
 	}
 	plan.Overridden, plan.OverrideWarnings = c.overriddenByProtected(ctx, s, before, after)
 	plan.Warnings = slices.Concat(introducedConfigWarnings(before, after), plan.OverrideWarnings)
+	if dynconfig.Parse(before).CommitHold != dynconfig.Parse(after).CommitHold {
+		plan.Warnings = append(plan.Warnings, "commit_hold takes effect when PostgreSQL restarts; run `pgregent restart --rolling` afterward")
+	}
 	return plan, nil
 }
 

@@ -122,7 +122,7 @@ func TestStatus(t *testing.T) {
 		require.Equal(t, admin.RoleLeader, leader.Role)
 		require.Equal(t, admin.StateRunning, leader.State)
 		replica, _ := status.Member("pg1")
-		require.Equal(t, admin.RoleReplica, replica.Role)
+		require.Equal(t, admin.RoleQuorumStandby, replica.Role)
 		require.Equal(t, admin.ReplicationStreaming, replica.ReplicationState)
 		require.Equal(t, "pg2", replica.Upstream)
 		require.Len(t, status.History, 1)

@@ -99,7 +99,7 @@ func (n *Node) addAcquireWrites(step *lease.Step, a policy.Acquire, fresh bool) 
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := replication.VotesFromSyncKey(n.store.Sync)
 		if next := now.AfterTakeover(n.cfg.Name, n.cleanlyStoppedPredecessor()); !reflect.DeepEqual(next, now) {
-			step.Txn.Then = append(step.Txn.Then, replication.SyncKeyPutOp(next))
+			step.Txn.Then = append(step.Txn.Then, n.syncRep.SyncKeyPutOp(next))
 		}
 	}
 	if fresh || a.Bootstrap {

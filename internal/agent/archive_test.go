@@ -118,7 +118,7 @@ func TestStalledArchivingIsReported(t *testing.T) {
 // pgregent check concludes from a missing archive position that no WAL is archived.
 func TestArchivePositionWithoutSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, withoutSlots(), "a")
+		b := newBubbleWith(t, needingNoCapability(), "a")
 		defer b.stop()
 		const archived = wal.LSN(0x1000000)
 		a := b.nodes["a"]

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/agent/sched"
-	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -60,7 +59,7 @@ func (n *Node) initialDynamicConfig() map[string]any {
 	if last := n.config.RawDynamic(); last != nil && !n.lineage.BootstrapIncomplete {
 		return last
 	}
-	return settings.BootstrapConfig(n.cfg.Bootstrap)
+	return n.cfg.InitialConfig()
 }
 
 func (n *Node) initdb(ctx context.Context, t *task) error {

@@ -26,14 +26,14 @@ type limited struct {
 
 func (l limited) Capabilities() postgres.Capabilities { return l.caps }
 
-func withoutSlots() map[string]any {
-	return map[string]any{"postgresql": map[string]any{"use_slots": false}}
+func needingNoCapability() map[string]any {
+	return map[string]any{"synchronous_mode": false, "postgresql": map[string]any{"use_slots": false}}
 }
 
 func TestNewRefusesSettingWithoutCapability(t *testing.T) {
 	for _, tc := range []struct{ bootstrap, setting, capability string }{
 		{`{}`, "use_slots", "Slots"},
-		{`{"synchronous_mode": "quorum"}`, "synchronous_mode", "SyncReplication"},
+		{`{}`, "synchronous_mode", "SyncReplication"},
 		{`{"standby_cluster": {"host": "remote"}}`, "standby_cluster", "StandbyCluster"},
 		{`{"postgresql": {"use_pg_rewind": true}}`, "use_pg_rewind", "Rewind"},
 		{`{"postgresql": {"create_replica_methods": ["basebackup"]}}`, "create_replica_methods", "Clone"},
@@ -52,7 +52,7 @@ func TestNewRefusesSettingWithoutCapability(t *testing.T) {
 	}
 
 	c := complete()
-	c.Postgres, c.NoBootstrap, c.Bootstrap = limited{Controller: c.Postgres}, true, withoutSlots()
+	c.Postgres, c.NoBootstrap, c.Bootstrap = limited{Controller: c.Postgres}, true, needingNoCapability()
 	_, err := agent.New(c)
 	require.NoError(t, err)
 }
@@ -60,7 +60,7 @@ func TestNewRefusesSettingWithoutCapability(t *testing.T) {
 // A member refuses to turn on a setting that it does not support. If another member does, it is ineligible as leader.
 func TestSettingWithoutCapability(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, withoutSlots())
+		b := newBubbleWith(t, needingNoCapability())
 		defer b.stop()
 		b.join("full", "limited")
 		full, lim := b.nodes["full"], b.nodes["limited"]
@@ -102,7 +102,7 @@ func TestSettingWithoutCapability(t *testing.T) {
 // Without the Clone capability, a replica is not stopped for a reinitialization.
 func TestReinitializeWithoutClone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, withoutSlots(), "a", "b")
+		b := newBubbleWith(t, needingNoCapability(), "a", "b")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		replica := b.replica()

@@ -288,7 +288,7 @@ func (c *Config) checkCapabilities(refuse func(string, ...any)) {
 	if !c.NoBootstrap && caps.Bootstrap == nil {
 		refuse("Config.Postgres lacks the Bootstrap capability: set Config.NoBootstrap")
 	}
-	for _, r := range settings.UnmetRequirements(caps, c.Local, dynconfig.Parse(c.Bootstrap)) {
+	for _, r := range settings.UnmetRequirements(caps, c.Local, dynconfig.Parse(c.InitialConfig())) {
 		refuse("Config.Bootstrap or Config.Local: %v: turn the setting off", r)
 	}
 }

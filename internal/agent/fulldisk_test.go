@@ -15,7 +15,7 @@ import (
 
 func TestForecastWithoutInodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, "a", "b", "c")
+		b := newBubbleWith(t, asynchronous(), "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		leader, standbys := b.leader(), b.others()

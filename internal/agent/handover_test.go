@@ -102,7 +102,7 @@ func (g *slowRetire) State(ctx context.Context) (guardapi.State, error) {
 // A renewal that coincides with the end of a planned shutdown is not a failure.
 func TestRenewalDuringDemotion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3})
+		b := newBubbleWith(t, map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3, "early_failover": false})
 		defer b.stop()
 		b.join("a", "b")
 		for name, n := range b.nodes {

@@ -44,9 +44,10 @@ func (b *bubble) isVoter(name string) bool {
 // docs/safety.md describes, and no longer.
 func TestImpostorInPlaceOfStandby(t *testing.T) {
 	for name, config := range map[string]map[string]any{
-		"on":            {"synchronous_mode": true},
+		"on":            {"synchronous_mode": true, "synchronous_mode_strict": false},
+		"auto":          {"synchronous_mode": "quorum", "synchronous_mode_strict": "auto"},
 		"strict":        {"synchronous_mode": true, "synchronous_mode_strict": true},
-		"quorum":        {"synchronous_mode": "quorum"},
+		"quorum":        {"synchronous_mode": "quorum", "synchronous_mode_strict": false},
 		"quorum strict": {"synchronous_mode": "quorum", "synchronous_mode_strict": true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -77,7 +78,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 					return !strings.Contains(leader.fake.State().SyncStandbyNames, standby.name) &&
 						leader.reports(problemcode.SyncStandbyUnverified, standby.name)
 				})
-				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncStandbyNames != "")
+				require.Equal(t, config["synchronous_mode_strict"] != false, leader.fake.State().SyncStandbyNames != "")
 
 				server.name.Store(nil)
 				standby.fake.UpdateState(func(s *fakepg.FakeState) { s.Partitioned = false })
@@ -151,7 +152,7 @@ func (s *laggingStandbys) ObserveCached(ctx context.Context) postgres.Status { r
 // A leader that is stopped does not disconnect a candidate that is behind, because it needs the rest of the WAL.
 func TestStopProtectsLaggingCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, nil)
+		b := newBubbleWith(t, asynchronous())
 		defer b.stop()
 		b.join("a", "b")
 		for name, n := range b.nodes {

@@ -76,7 +76,7 @@ func TestFailoverIsOneWarning(t *testing.T) {
 		bootstrap map[string]any
 		loss      string
 	}{
-		"asynchronous": {map[string]any{"failsafe_mode": false}, `"unknown`},
+		"asynchronous": {map[string]any{"failsafe_mode": false, "synchronous_mode": false}, `"unknown`},
 		"synchronous":  {map[string]any{"failsafe_mode": false, "synchronous_mode": "quorum"}, "none"},
 	} {
 		t.Run(name, func(t *testing.T) {

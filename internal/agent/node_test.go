@@ -175,6 +175,9 @@ func newBubble(t *testing.T, names ...string) *bubble {
 	return newBubbleWith(t, nil, names...)
 }
 
+// asynchronous returns the settings of a cluster without synchronous replication.
+func asynchronous() map[string]any { return map[string]any{"synchronous_mode": false} }
+
 func newBubbleWith(t *testing.T, bootstrap map[string]any, names ...string) *bubble {
 	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}, bootstrap: bootstrap}
 	b.server = faultydcs.NewServer(b.clock)
@@ -309,10 +312,16 @@ func (b *bubble) status() string {
 	return out
 }
 
+// healthy reports whether all members stream from a leader and, with quorum commit, know that they may succeed it.
 func (b *bubble) healthy() bool {
 	l := b.leader()
+	if l == nil {
+		return false
+	}
 	for _, n := range b.nodes {
-		if l == nil || (n != l && !n.node.Report().Server.Streaming) {
+		r := n.node.Report()
+		awaitsQuorum := r.Cluster.Config.SynchronousMode == "quorum" && !n.tags.NoSync() && !r.Cluster.Sync.IsVoter(n.name)
+		if n != l && (!r.Server.Streaming || awaitsQuorum) {
 			return false
 		}
 	}

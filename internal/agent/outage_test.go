@@ -127,7 +127,7 @@ func TestFullDisk(t *testing.T) {
 // After a power failure without the previous leader, the new lease holder starts its server as a replica to promote it.
 // If recovery exceeds primary_start_timeout, another member takes over.
 func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
-	inBubble(t, map[string]any{"primary_start_timeout": 20}, func(t *testing.T, b *bubble) {
+	inBubble(t, map[string]any{"primary_start_timeout": 20, "synchronous_mode": false}, func(t *testing.T, b *bubble) {
 		lost := b.leader()
 		var back []*bubbleNode
 		for _, name := range []string{"a", "b", "c"} {
@@ -174,7 +174,7 @@ func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 // If the cluster has no leader for longer than a failover takes, each member reports why it does not take over.
 func TestNoLeaderIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, "a", "b", "c")
+		b := newBubbleWith(t, asynchronous(), "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })

@@ -15,7 +15,7 @@ import (
 // An overview describes the cluster and is computed at most once per second.
 func TestOverview(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, "a", "b")
+		b := newBubbleWith(t, asynchronous(), "a", "b")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		<-time.After(5 * time.Second)

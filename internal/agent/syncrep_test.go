@@ -69,7 +69,7 @@ func TestNoVoteWithoutWALPosition(t *testing.T) {
 
 // A synchronous standby that is stopped gracefully or restarted first waits until commits no longer depend on it.
 func TestStandbyStepsOut(t *testing.T) {
-	inBubble(t, map[string]any{"synchronous_mode": true}, func(t *testing.T, b *bubble) {
+	inBubble(t, map[string]any{"synchronous_mode": true, "synchronous_mode_strict": false}, func(t *testing.T, b *bubble) {
 		names := func() (names string) {
 			for _, call := range b.leader().fake.Calls() {
 				if call.Method == "SetSyncStandbys" {

@@ -21,7 +21,7 @@ import (
 // A program can query a node without the REST API. The simulator tests the accuracy of forecasts.
 func TestNodeMethods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, "a", "b")
+		b := newBubbleWith(t, asynchronous(), "a", "b")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		<-time.After(5 * time.Second)
@@ -60,7 +60,7 @@ func TestNodeMethods(t *testing.T) {
 // A member whose key has expired still has a vote, so its return is suggested before any risky remedy.
 func TestRemedyNamesAbsentVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": true, "synchronous_mode": false}, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		<-time.After(30 * time.Second) // The failsafe list is complete.

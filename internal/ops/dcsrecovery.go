@@ -56,7 +56,7 @@ type RecoveryPlan struct {
 
 // RecoveryResult describes the cluster after a recovery.
 type RecoveryResult struct {
-	CommitsWait bool // synchronous_mode_strict is on, and the leader has no standby yet
+	CommitsWait bool // synchronous_mode_strict requires a standby, and the leader has none yet
 }
 
 // UnconfirmedLossError reports that DCSRecovery.Lost does not name all other members. It wraps api.ErrInvalid.
@@ -194,7 +194,7 @@ func (r DCSRecovery) Run(ctx context.Context) (RecoveryResult, error) {
 		return RecoveryResult{}, errorAfterPartialChange(ctx, fmt.Errorf("the DCS works again, but the recovery is incomplete; see pgregent "+
 			"explain, and repeat the command: %w", err))
 	}
-	return RecoveryResult{CommitsWait: s.Config.SynchronousModeStrict}, nil
+	return RecoveryResult{CommitsWait: s.Config.SynchronousMode != "" && s.IsStrict()}, nil
 }
 
 func (r DCSRecovery) becomeOnlyVoter(ctx context.Context) error {
@@ -229,7 +229,7 @@ func (r DCSRecovery) stepTowardLeadership(ctx context.Context) error {
 		return errors.New("the keys of the lost members have not expired")
 	case s.Config.StandbyCluster:
 		return nil
-	case !s.Config.SynchronousModeStrict && slices.ContainsFunc(r.Lost, s.Sync.IsVoter):
+	case !s.IsStrict() && slices.ContainsFunc(r.Lost, s.Sync.IsVoter):
 		return errors.New("commits still wait for a lost member")
 	}
 	polled := r.Cluster.PollMembers(ctx, []cluster.Member{self})[0]

@@ -127,9 +127,9 @@ func checkUpgradable(c cluster.Cluster, keep string, now time.Time) error {
 			syncCandidates++
 		}
 	}
-	isStrict := c.Config.SynchronousMode != "" && c.Config.SynchronousModeStrict
+	isStrict := c.Config.SynchronousMode != "" && c.IsStrict()
 	if isStrict && syncCandidates == 0 {
-		return errors.New("synchronous_mode_strict is on, and no upgraded standby could become synchronous, so commits would " +
+		return errors.New("synchronous_mode_strict requires a synchronous standby, and no upgraded standby could become one, so commits would " +
 			"block; add a standby, or keep none on the old version")
 	}
 	return nil

@@ -68,7 +68,7 @@ name: %s
 restapi: {listen: "127.0.0.1:%d", connect_address: "127.0.0.1:%d"}
 etcd3: {hosts: ["%s"]}
 bootstrap:
-  dcs: {ttl: %d, loop_wait: %d, retry_timeout: %d, postgresql: {use_pg_rewind: true, parameters: {%s}}}
+  dcs: {ttl: %d, loop_wait: %d, retry_timeout: %d, synchronous_mode: false, postgresql: {use_pg_rewind: true, parameters: {%s}}}
   initdb: [{encoding: UTF8}, data-checksums]
 postgresql:
   listen: 127.0.0.1:%d

@@ -41,6 +41,10 @@ func TestInitAndJoin(t *testing.T) {
 	pg2 := c.Join("pg2")
 	initToken := c.Token
 	c.Token = strings.TrimSpace(pg2.Run("token", "create", "--witness"))
+	undecided := c.NewMember("undecided")
+	_, err := undecided.Command(append([]string{"join", c.Token, "--witness", "--no-start"}, undecided.Options()...)...)
+	require.ErrorContains(t, err, "synchronous_mode_strict=true")
+	pg2.Run("edit-config", "--force", "-s", "synchronous_mode_strict=true")
 	witness := c.Join("witness", "--witness")
 	require.Same(t, pg1, c.AwaitHealthy())
 	pg1.AwaitValue("SELECT sync_state || ' ' || ssl FROM pg_stat_replication JOIN pg_stat_ssl USING (pid)", "quorum true")
@@ -252,7 +256,7 @@ func TestPrivilegedInitBehindFirewall(t *testing.T) {
 func TestInitWithExternalDCS(t *testing.T) {
 	url := "etcd3://" + etcdserver.Start(t, 1).Addr(0)
 	c := initrig.New(t)
-	pg1 := c.Init("pg1", "--dcs", url)
+	pg1 := c.Init("pg1", "--dcs", url, initrig.CommitAlone)
 	c.Exec("CREATE TABLE orders AS SELECT 1 AS id")
 	pg2 := c.Join("pg2")
 	c.AwaitHealthy()
@@ -353,7 +357,7 @@ func TestInitAdopt(t *testing.T) {
 // server must then present a new certificate, and a restarted member needs new connections from every client.
 func TestCertificateRenewal(t *testing.T) {
 	c := initrig.New(t)
-	pg1 := c.Init("pg1", "--certificate-lifetime", "40s")
+	pg1 := c.Init("pg1", "--certificate-lifetime", "40s", initrig.CommitAlone)
 	pg2 := c.Join("pg2")
 	witness := c.Join("witness", "--witness")
 	c.AwaitHealthy()

@@ -112,7 +112,7 @@ func healthy(nodes []*libNode) bool {
 		switch {
 		case r.Writable:
 			leaders++
-		case r.Server.Streaming:
+		case r.Server.Streaming && (r.Cluster.Config.SynchronousMode != "quorum" || r.Cluster.Sync.IsVoter(n.name)):
 			replicas++
 		}
 	}

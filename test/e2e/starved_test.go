@@ -17,7 +17,7 @@ func TestReplicaWithoutItsWAL(t *testing.T) {
 	bin := postgrestest.BinDir(t, "15")
 	root := t.TempDir()
 	srv := memory.NewServer(dcs.Boottime())
-	slotless := map[string]any{"postgresql": map[string]any{"use_slots": false,
+	slotless := map[string]any{"synchronous_mode": false, "postgresql": map[string]any{"use_slots": false,
 		"parameters": map[string]any{"min_wal_size": "32MB", "max_wal_size": "32MB", "wal_keep_size": "16MB"}}}
 	start := func(name string) *libNode {
 		return startLibWith(t, srv.Open("/service/demo"), name, root, bin, slotless)

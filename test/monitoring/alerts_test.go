@@ -72,7 +72,7 @@ func TestAlerts(t *testing.T) {
 			})
 			c.advance(20 * time.Minute)
 		}, map[string]int{critical: 1, "PgregentDiskSpaceLow": 1, "PgregentMemberIneligible": 1, "PgregentProblemsReported": 1}},
-		{"no standby is left", map[string]any{"synchronous_mode": true}, func(c *testCluster) {
+		{"no standby is left", map[string]any{"synchronous_mode": true, "synchronous_mode_strict": false}, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				if n != c.leader() {

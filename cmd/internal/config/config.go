@@ -39,6 +39,7 @@ type Config struct {
 	LocalSettings     postgres.Settings
 	Tags              cluster.Tags
 	BootstrapDCS      map[string]any // bootstrap.dcs
+	PatroniDefaults   bool           // pgregent.patroni_defaults
 	HasBootstrap      bool
 	GuardProgram      string
 	Fence             Fence
@@ -124,6 +125,7 @@ func buildConfig(tree map[string]any, custom []configfile.CustomSection) (*Confi
 	c.Embedded = etcdsection.ParseEmbedded(r, &c.File)
 	c.RestAPI = buildRestAPI(r, &c.File)
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
+	c.PatroniDefaults = r.Bool("pgregent.patroni_defaults")
 	c.ClusterKeyFile = r.AbsPath("pgregent.cluster_key_file")
 	r.Errs = append(r.Errs, c.checkMembersCanCallEachOther()) // errors.Join drops nil errors
 	c.PostgreSQL = buildPostgreSQL(r)

@@ -63,7 +63,8 @@ func (a *app) recoverDCS(ctx context.Context, m *embeddeddcs.Member, lost []stri
 		return err
 	}
 	if result.CommitsWait {
-		a.printLine("Commits wait until a standby has joined, because synchronous_mode_strict is on.")
+		a.printLine("Commits wait until a standby has joined, because of synchronous_mode_strict. To accept commits that exist only " +
+			"on this machine, turn that setting off or, if it is auto, run pgregent member remove for each lost data member.")
 	}
 	a.printAndRecordOutcome("Success: %s is the leader. Add machines with pgregent join, or readmit a lost one with: "+
 		"pgregent member rejoin --server %s", m.Name(), m.DCSAddress())

@@ -29,7 +29,7 @@ func program(t *testing.T, statuses map[string]string) (runCommand func(args ...
 	session, err := open().OpenSession(t.Context(), 1e12)
 	require.NoError(t, err)
 	keys := map[string]string{"initialize": "7712020754714095450", "failsafe": cmp.Or(statuses["failsafe"], "{}"),
-		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":` + cmp.Or(statuses["failsafe_mode"], "false") +
+		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"synchronous_mode":false,"failsafe_mode":` + cmp.Or(statuses["failsafe_mode"], "false") +
 			`,"slots":` + cmp.Or(statuses["slots"], "{}") + `}`,
 		"lease": fmt.Sprintf(`{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
 			session.ID()), "status": cmp.Or(statuses["status"], "{}")}

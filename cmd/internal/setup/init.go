@@ -257,14 +257,12 @@ func (m *machine) checkDCSUnused(ctx context.Context, cl join.ClusterInfo, self 
 	return nil
 }
 
-// defaultDynamicConfig returns the initial dynamic configuration. Quorum commit is not strict, so the first member accepts
-// writes until it has a standby.
+// defaultDynamicConfig returns the initial dynamic configuration.
 func defaultDynamicConfig() map[string]any {
 	c := dynconfig.Default()
 	maps.Copy(c, map[string]any{
-		"synchronous_mode": "quorum",
-		"early_failover":   true,
-		"postgresql":       map[string]any{"use_pg_rewind": true},
+		"early_failover": true,
+		"postgresql":     map[string]any{"use_pg_rewind": true},
 	})
 	return c
 }

@@ -110,7 +110,7 @@ func (c *Sync) mayBecomeSynchronous(m cluster.Member) bool {
 // again. The checkpoint after the promotion must wait meanwhile. It would keep commits blocked in the first case, and
 // asynchronous in the second.
 func (c *Sync) ShouldPostponeCheckpoint() bool {
-	mayBeEmpty := c.Config.SynchronousMode != "" && !c.Config.SynchronousModeStrict
+	mayBeEmpty := c.Config.SynchronousMode != "" && !c.isStrict()
 	established := c.hadStandby && c.acks.Count > 0
 	if !mayBeEmpty || established {
 		return false

@@ -2,9 +2,11 @@ package replication
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 )
@@ -15,7 +17,7 @@ import (
 //  1. It omits the slot from retain_slots in the status key, and the member from the list of seen members. Replicas drop their
 //     copies of the slot when they read that.
 //  2. It drops its own slot.
-//  3. It deletes the request.
+//  3. It deletes the request. If no other data member remains, it first ends synchronous_mode_strict: auto in the sync key.
 //
 // Each step follows from the DCS content, so a new leader continues where the previous one stopped. "Removing a member"
 // in docs/internals/arguments.md says why this is safe.
@@ -42,6 +44,26 @@ func (s *Slots) removedMemberSlotToDrop() string {
 	return ""
 }
 
+// otherDataMembers returns the names of the data members, other than this one, that have not been removed. Those that are down
+// are included.
+func otherDataMembers(env pgserver.Env) []string {
+	names := slices.AppendSeq(cluster.MemberNames(env.Store.Members), maps.Keys(env.Store.AbsentMembers(env.Store.Snapshot)))
+	return slices.DeleteFunc(names, func(name string) bool { return slotname.ForMember(name) == slotname.ForMember(env.Self.Name) })
+}
+
+// removalEndsStrictMode reports whether commits wait because of synchronous_mode_strict: auto, and an operator is removing the last
+// other data member. It takes the request, and not just an empty list of members, because a DCS can lose that list.
+func removalEndsStrictMode(env pgserver.Env) bool {
+	request := env.Store.MemberRemoval
+	isStrict := env.Config.SynchronousMode != "" && env.Config.StrictAuto && env.Store.Sync.HasHadStandby()
+	if !isStrict || !request.Active() || env.Config.Pause {
+		return false
+	}
+	slot := slotname.ForMember(request.Member)
+	remains := func(name string) bool { return slotname.ForMember(name) != slot }
+	return !env.Store.HasSlotOwner(slot) && !slices.ContainsFunc(otherDataMembers(env), remains)
+}
+
 // FinishMemberRemoval deletes the request, on the leader, when it has been carried out or the member has returned.
 // After a failure, the next cycle tries again.
 func (s *Slots) FinishMemberRemoval(ctx context.Context) {
@@ -53,6 +75,7 @@ func (s *Slots) FinishMemberRemoval(ctx context.Context) {
 	returned := s.Store.HasSlotOwner(slot)
 	done := slot == s.removedMemberSlotToDrop() && (slot == s.lastDroppedSlot || !s.Config.Settings.UseSlots)
 	done = done && cluster.ReadSeenMembers(s.Store.Snapshot).NameForSlot(slot) == ""
+	done = done && !removalEndsStrictMode(s.Env)
 	if !isLeader || !returned && !done {
 		return
 	}

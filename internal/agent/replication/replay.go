@@ -144,7 +144,7 @@ func (r *ReplayMonitor) commitsMayWaitForSelf() bool {
 		return true
 	case tags.NoSync():
 		return false
-	case r.Config.SynchronousModeStrict:
+	case r.Store.Sync.IsStrict(r.Config.Dynamic):
 		return true
 	case tags.NoStream() || r.Config.StandbyCluster:
 		return false

@@ -165,9 +165,11 @@ func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
 		c.admitClientsIfCaughtUp(c.targetState().Ready)
 	case c.syncKeyWriteInDoubt && strings.EqualFold(key.Leader, c.Self.Name):
 		// Rewriting the key changes its version, so an earlier write with an unknown outcome can no longer be applied.
-		return new(SyncKeyPutOp(VotesFromSyncKey(key)))
+		return new(c.SyncKeyPutOp(VotesFromSyncKey(key)))
 	case key.Leader == "" && !(metadata.Asynchronous && len(c.eligibleStandbys()) > 0):
-		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
+		return new(c.SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
+	case removalEndsStrictMode(c.Env):
+		return new(dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: c.Self.Name})))
 	default:
 		return c.reconcileStep(ctx, syncrep.State{Acks: c.acks, Votes: VotesFromSyncKey(key)})
 	}
@@ -211,7 +213,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	if len(wanted.Active) == 0 && c.syncKeyListsImpostor(state.Votes) {
 		// Remove all standbys from the sync key. In strict mode they would otherwise stay synchronous, and the
 		// suspected impostor could keep acknowledging commits.
-		return new(SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
+		return new(c.SyncKeyPutOp(syncrep.Votes{Leader: c.Self.Name}))
 	}
 	if len(wanted.Active) == 0 && !wanted.Strict && (c.shouldAwaitFirstStandby() || c.mayClearSuspicionSoon()) {
 		c.scheduleEarlyObservation(ctx) // Standbys reconnect shortly after a leader change or a restart.
@@ -219,7 +221,7 @@ func (c *Sync) reconcileStep(ctx context.Context, state syncrep.State) *dcs.Op {
 	}
 	switch step := syncrep.NextStep(state, wanted); {
 	case step.Kind == syncrep.StepVotes:
-		return new(SyncKeyPutOp(step.Votes))
+		return new(c.SyncKeyPutOp(step.Votes))
 	case step.Kind == syncrep.StepAcks:
 		c.setStandbyNames(ctx, step.Acks)
 	case syncStandbyNames(c.acks, wanted.All) != c.standbyNames:
@@ -290,8 +292,11 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	case standbysAbsent && w.Strict:
 		p.Code = problemcode.CommitsBlocked
 		detail, remedy := c.explainAbsentStandbys()
-		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available" + detail
+		p.Cause = "commits are blocked because no synchronous standby is available, and synchronous_mode_strict requires one" + detail
 		p.Remedy = remedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
+		if c.Config.StrictAuto && !c.hasOtherMemberKey() {
+			p.Remedy += "; if the other members are gone for good, remove each with `pgregent member remove`"
+		}
 	case standbysAbsent:
 		p.Code = problemcode.NoSyncStandby
 		detail, remedy := c.explainAbsentStandbys()
@@ -308,10 +313,15 @@ func (c *Sync) reportProblems(w syncrep.Target) {
 	c.Problems.ReplaceForSource(component.SourceCommits, []problem.Problem{p})
 }
 
+// hasOtherMemberKey reports whether another member has a key in the DCS.
+func (c *Sync) hasOtherMemberKey() bool {
+	return slices.ContainsFunc(c.Store.Members, func(m cluster.Member) bool { return m.Name != c.Self.Name })
+}
+
 // explainAbsentStandbys returns a suffix for the cause of a problem that names what excludes members, if anything
 // does, and the way to get a synchronous standby.
 func (c *Sync) explainAbsentStandbys() (detail, remedy string) {
-	if !slices.ContainsFunc(c.Store.Members, func(m cluster.Member) bool { return m.Name != c.Self.Name }) {
+	if !c.hasOtherMemberKey() {
 		return "", "add a member, for example with `pgregent join`, or start one that is stopped"
 	}
 	var excluded, withoutSite []string
@@ -411,16 +421,32 @@ func VotesFromSyncKey(k cluster.Sync) syncrep.Votes {
 	return syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.NewNames(k.Standbys...)}
 }
 
-// SyncKeyPutOp returns the write that sets the sync key to v.
-func SyncKeyPutOp(v syncrep.Votes) dcs.Op {
-	return dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
-		Standbys: v.Voters}))
+// SyncKeyPutOp returns the write that sets the sync key to v. A key without voters records that there have been some,
+// because synchronous_mode_strict: auto would otherwise let the leader commit alone.
+func (c *Sync) SyncKeyPutOp(v syncrep.Votes) dcs.Op {
+	key := cluster.Sync{Leader: v.Leader, Quorum: v.Quorum, Standbys: v.Voters}
+	if len(v.Voters) == 0 {
+		wasStrict := c.isStrict() && c.Store.Sync.HasHadStandby()
+		key.HadStandby = wasStrict || c.mayHaveLostSyncKey() && c.acks.Count > 0
+	}
+	return dcs.Put(cluster.KeySync, cluster.EncodeSync(key))
+}
+
+// isStrict reports whether commits wait while there is no synchronous standby.
+func (c *Sync) isStrict() bool { return c.Store.Sync.IsStrict(c.Config.Dynamic) }
+
+// mayHaveLostSyncKey reports whether synchronous_mode_strict: auto may have been in effect under a sync key that has been deleted or
+// damaged. The key is also missing when the mode has just been turned on, and in a new cluster, whose commits do not wait yet.
+func (c *Sync) mayHaveLostSyncKey() bool {
+	metadata, _ := c.lease.Metadata()
+	isMissing := c.Store.Sync.Leader == "" && !metadata.Asynchronous
+	return c.Config.StrictAuto && isMissing && len(otherDataMembers(c.Env)) > 0
 }
 
 // targetState returns the target state of synchronous replication, using Patroni's selection rules.
 func (c *Sync) targetState() syncrep.Target {
 	d := c.Config.Dynamic
-	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.Self.Name,
+	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: c.isStrict(), Leader: c.Self.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
 	var caughtUp []string
@@ -562,11 +588,12 @@ func (c *Sync) standbyNamesForVoters(key syncrep.Votes) string {
 		acks = acks.Without(excluded)
 		// After a switchover within a site, the only remaining voter is the former leader, which synchronous_cross_site
 		// excludes. In strict mode, commits must block until a standby in an allowed site streams.
-		if d.SynchronousModeStrict && acks.Members.SubsetOf(excluded) {
+		if c.isStrict() && acks.Members.SubsetOf(excluded) {
 			acks = syncrep.Acks{}
 		}
 	}
-	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.hasOtherSyncCandidate(c.Self.Name)) {
+	awaitsFirstStandby := key.Leader == "" && c.hasOtherSyncCandidate(c.Self.Name)
+	if acks.Count == 0 && (c.isStrict() || awaitsFirstStandby || c.mayHaveLostSyncKey()) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
 	return syncStandbyNames(acks, d.SynchronousMode == "on")
@@ -591,7 +618,7 @@ func (c *Sync) blocksCommitsNeedlessly() bool {
 	key, leader := c.Store.Sync, c.Store.Leader.Name
 	return c.Config.SynchronousMode != "" && c.Store.ReadErr == nil && key.Quorum == 0 && key.IsVoter(c.Self.Name) &&
 		leader != c.Self.Name && strings.EqualFold(leader, key.Leader) &&
-		(!c.Config.SynchronousModeStrict || c.hasOtherSyncCandidate(leader))
+		(!c.isStrict() || c.hasOtherSyncCandidate(leader))
 }
 
 // hasOtherSyncCandidate reports whether a member other than this one and the leader can be a synchronous standby.

@@ -40,6 +40,11 @@ type Options struct {
 	OnReload func(context.Context) (ReloadResult, error)
 }
 
+// InitialConfig returns the dynamic configuration with which this member would create a cluster.
+func (o Options) InitialConfig() map[string]any {
+	return dynconfig.Initial(o.Bootstrap, o.PatroniDefaults)
+}
+
 // Config is the configuration in effect: the valid part of the dynamic configuration, and the PostgreSQL settings
 // merged from it and the local file.
 //
@@ -86,7 +91,7 @@ func New(env component.Env, store *dcsstate.Store, options Options, capabilities
 		store:          store,
 		options:        options,
 		capabilities:   capabilities,
-		Dynamic:        dynconfig.Parse(BootstrapConfig(options.Bootstrap)),
+		Dynamic:        dynconfig.Parse(options.InitialConfig()),
 		BootstrapError: describeInvalidConfig(dynconfig.ValidateChange(nil, options.Bootstrap)),
 		Settings:       pgsettings.Merge(options.Local, nil),
 	}
@@ -366,19 +371,4 @@ type ReloadResult struct {
 	// Warnings and CertificateExpiry replace the fields of the same names in Options.
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
-}
-
-// BootstrapConfig returns the dynamic configuration for a new cluster: the file's settings merged with pgregent's
-// defaults.
-func BootstrapConfig(file map[string]any) map[string]any {
-	merged := dynconfig.Default()
-	if file["ttl"] != nil || file["loop_wait"] != nil || file["retry_timeout"] != nil {
-		// A file that sets one of these three assumes Patroni's defaults for the others.
-		delete(merged, "ttl")
-		delete(merged, "loop_wait")
-		delete(merged, "retry_timeout")
-	}
-	extended := maps.Clone(merged)
-	maps.Copy(merged, file)
-	return dynconfig.ReplaceInvalidValues(merged, extended)
 }

@@ -15,8 +15,9 @@ type Dynamic struct {
 	PrimaryStartTimeout         time.Duration
 	PrimaryStopTimeout          time.Duration
 	SynchronousMode             string // "", "on", "quorum"
-	SynchronousModeStrict       bool
-	CommitHold                  bool // a commit whose wait for a standby is canceled goes on waiting
+	SynchronousModeStrict       bool   // synchronous_mode_strict is on; cluster.Sync.IsStrict also covers StrictAuto
+	StrictAuto                  bool   // synchronous_mode_strict is auto: strict once the cluster has had a synchronous standby
+	CommitHold                  bool   // a commit whose wait for a standby is canceled goes on waiting
 	SynchronousNodeCount        int
 	SynchronousCrossSite        CrossSiteMode
 	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited

@@ -70,14 +70,10 @@ func (p *dynamicParser) warnConflictingAliases(prefix string, section map[string
 
 // warnOverridden warns about values that are replaced, or that another setting disables.
 func (p *dynamicParser) warnOverridden(d Dynamic) {
-	requested := p.synchronousMode() != ""
-	if requested && d.StandbyCluster {
-		p.warn("synchronous_mode has no effect while standby_cluster is set")
-	}
 	if _, isText := p.raw["preferred_site"].(string); d.PreferredSite != "" && !isText {
 		p.warn("preferred_site is read as a number, which changes values such as 0123; put it in quotes")
 	}
-	if d.SynchronousModeStrict && !requested {
+	if d.SynchronousModeStrict && p.synchronousMode() == "" {
 		p.warn("synchronous_mode_strict has no effect while synchronous_mode is off")
 	}
 	if d.SynchronousModeStrict && p.intSetting("synchronous_node_count", 1) == 0 {

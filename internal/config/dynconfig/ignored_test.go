@@ -16,7 +16,6 @@ func TestIgnoredSettingsAreNamed(t *testing.T) {
 		`{"check_timeline": false}`:                                                                                  "check_timeline",
 		`{"primary_start_timeout": 0, "master_start_timeout": 20}`:                                                   "master_start_timeout",
 		`{"permanent_slots": {"a": null}, "slots": {"b": null}}`:                                                     "slots is ignored",
-		`{"synchronous_mode": true, "standby_cluster": {"host": "h"}}`:                                               "synchronous_mode",
 		`{"synchronous_mode_strict": true}`:                                                                          "synchronous_mode_strict",
 		`{"synchronous_mode": true, "synchronous_mode_strict": true, "synchronous_node_count": 0}`:                   "synchronous_node_count",
 		`{"member_slots_ttl": -1}`:                                                                                   "member_slots_ttl",

@@ -9,13 +9,6 @@ import (
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 )
 
-// Default returns the initial dynamic configuration of a cluster that pgregent bootstraps. With it, failover
-// takes less than ten seconds without tuning the DCS, and a DCS outage does not demote a healthy primary. In a
-// configuration without failsafe_mode, such as one written by Patroni, failsafe mode is off.
-func Default() map[string]any {
-	return map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3, "failsafe_mode": true}
-}
-
 // Limits of the timing settings, in seconds. Patroni requires a ttl of at least 20 because nothing fences a primary
 // whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below minRecommendedTTL causes a warning
 // about the requirements on the DCS.
@@ -45,8 +38,9 @@ func Parse(raw map[string]any) Dynamic {
 		MaxTimelinesHistory:   int(max(0, min(p.intSetting("max_timelines_history", 0), math.MaxInt32))),
 		PrimaryStartTimeout:   p.timeoutSetting(300, "primary_start_timeout", "master_start_timeout"),
 		PrimaryStopTimeout:    p.timeoutSetting(0, "primary_stop_timeout", "master_stop_timeout"),
-		SynchronousModeStrict: p.boolSetting("synchronous_mode_strict"),
-		CommitHold:            p.boolSetting("commit_hold"),
+		SynchronousModeStrict: p.boolSetting(keyStrict),
+		StrictAuto:            isStrictAuto(raw[keyStrict]),
+		CommitHold:            p.boolSetting(keyCommitHold),
 		FailsafeMode:          p.boolSetting("failsafe_mode"),
 		EarlyFailover:         raw["early_failover"] == nil || p.boolSetting("early_failover"),
 		PrewarmTimeout:        p.timeoutSetting(30, "prewarm_timeout"),
@@ -116,11 +110,10 @@ func (p *dynamicParser) listSetting(key string) (texts []string) {
 
 // synchronousMode returns "", "on" or "quorum".
 func (p *dynamicParser) synchronousMode() string {
-	const key = "synchronous_mode"
-	switch v := p.raw[key]; {
+	switch v := p.raw[keySynchronousMode]; {
 	case strings.EqualFold(pyvalue.Str(v), "quorum"):
 		return "quorum"
-	case p.boolSetting(key):
+	case p.boolSetting(keySynchronousMode):
 		return "on"
 	}
 	return ""

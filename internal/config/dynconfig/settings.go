@@ -13,6 +13,7 @@ const (
 	TypeDuration        SettingType = "duration" // seconds, or a number with a PostgreSQL unit
 	TypeBool            SettingType = "bool"     // on, true, yes, 1 or their opposites, ignoring case
 	TypeSynchronousMode SettingType = "bool or quorum"
+	TypeStrictMode      SettingType = "bool or auto"
 	TypePrewarmMode     SettingType = "off, switchover or continuous"
 	TypeCrossSiteMode   SettingType = "any, local_only, remote_only, prefer_local, prefer_remote or balanced"
 	TypeFailoverMode    SettingType = "automatic or manual"
@@ -121,12 +122,15 @@ func Settings() []Setting {
 		{"postgresql.create_replica_methods", TypeReplicaMethods, "basebackup", false,
 			"Methods for creating a replica, tried in order: basebackup, pgbackrest, or the name of a section that " +
 				"defines a command. See the local setting of the same name."},
-		{"synchronous_mode", TypeSynchronousMode, "off", false,
+		{keySynchronousMode, TypeSynchronousMode, "off", false,
 			"Enables synchronous replication, so that a failover loses no acknowledged commits. With on, commits " +
-				"wait for all synchronous standbys. With quorum, they wait for any synchronous_node_count of them."},
-		{"synchronous_mode_strict", TypeBool, "off", false,
-			"Blocks commits if no synchronous standby is available, instead of falling back to asynchronous replication."},
-		{"commit_hold", TypeBool, "off", false,
+				"wait for all synchronous standbys. With quorum, they wait for any synchronous_node_count of them. " +
+				"New clusters start with quorum."},
+		{keyStrict, TypeStrictMode, "off", false,
+			"Blocks commits if no synchronous standby is available, instead of falling back to asynchronous replication. With auto, " +
+				"that applies from the first synchronous standby until an operator has removed all other data members. Patroni " +
+				"members read auto as off. New clusters start with auto."},
+		{keyCommitHold, TypeBool, "off", false,
 			"A commit whose wait for a standby is canceled goes on waiting, instead of being reported as successful. The server " +
 				"then runs with no_new_privs, which breaks sudo in its commands, and PAM logins. A change takes effect when " +
 				"PostgreSQL restarts. New clusters start with it on."},

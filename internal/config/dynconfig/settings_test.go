@@ -22,7 +22,7 @@ func TestSettings(t *testing.T) {
 			value = []any{map[string]any{"name": "x"}}
 		case TypeList, TypeReplicaMethods:
 			value = []any{"x"}
-		case TypeBool, TypeSynchronousMode:
+		case TypeBool, TypeSynchronousMode, TypeStrictMode:
 			value = "on"
 		}
 		raw := map[string]any{s.Name: value}

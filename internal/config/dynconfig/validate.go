@@ -210,6 +210,10 @@ func (t SettingType) describeExpectedIfInvalid(name string, v any) string {
 		if _, ok := pyvalue.ParseBoolStrict(v); !ok && !strings.EqualFold(pyvalue.Str(v), "quorum") {
 			return "on, off or quorum"
 		}
+	case TypeStrictMode:
+		if _, ok := pyvalue.ParseBoolStrict(v); !ok && !isStrictAuto(v) {
+			return "on, off or auto"
+		}
 	case TypePrewarmMode:
 		if _, ok := parsePrewarmMode(v); !ok {
 			return string(TypePrewarmMode)

@@ -168,7 +168,7 @@ func WhyTooFewCopies(c cluster.Cluster, members []string) string {
 		return ""
 	}
 	have, need := 0, len(c.Sync.Standbys)-c.Sync.Quorum
-	if c.Config.SynchronousModeStrict {
+	if c.IsStrict() {
 		need = max(need, 1)
 	}
 	for _, name := range members {

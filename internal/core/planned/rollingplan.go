@@ -95,7 +95,7 @@ func DescribeSyncStandbyImpact(c cluster.Cluster, plan []cluster.RestartStep) st
 		return ""
 	}
 	consequence := "commits are not replicated"
-	if c.Config.SynchronousModeStrict {
+	if c.IsStrict() {
 		consequence = "commits are blocked"
 	}
 	return fmt.Sprintf("%s is the only synchronous standby, so %s while it restarts or takes over", only, consequence)

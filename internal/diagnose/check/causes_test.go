@@ -75,12 +75,12 @@ func TestCauses(t *testing.T) {
 			f.pg2.Status.ReplicationState = ""
 		}, "not_streaming (pg2), member_unreachable (pg3)", "applications can write to pg1"},
 		{"an ignored cause leaves its consequences", func(f *fixture) {
-			f.options.IgnoredCodes = []string{"member_unreachable"}
+			f.options.IgnoredCodes = append(f.options.IgnoredCodes, "member_unreachable")
 			fail(f.pg2, errRefused)
 			fail(f.pg3, errRefused)
 		}, "failover_impossible", "applications can write to pg1"},
 		{"an ignored finding still stops writes", func(f *fixture) {
-			f.options.IgnoredCodes = []string{"commit_failed"}
+			f.options.IgnoredCodes = append(f.options.IgnoredCodes, "commit_failed")
 			failProbe(f.pg1, "commit", "")
 		}, "", "applications cannot write"},
 	} {

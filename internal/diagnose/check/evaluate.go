@@ -63,6 +63,7 @@ func Evaluate(facts Facts, options Options) Result {
 		e.checkFailsafeSuspended()
 		e.checkRollingRestart()
 		e.checkSyncStandbys()
+		e.checkDurability()
 		e.checkPreferredSite()
 		e.checkSiteNames()
 		e.checkMemberDifferences()
@@ -334,12 +335,17 @@ func (e *evaluation) checkAvailability() *Failover {
 		}
 		e.addFinding(problemcode.FailoverImpossible, "",
 			fmt.Sprintf("no member would take over if %s failed: %s", leader, predicted.Why), cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy))
+	case failover.Obstacle != "" && e.hasFinding(problemcode.TwoDataMembers): // That finding says so, and offers the choice.
 	case failover.Obstacle != "":
+		severity := Warning
+		if e.clusterState.Config.SynchronousModeStrict && e.clusterState.CountDataMembers(e.Snapshot) == 2 {
+			severity = OK // The operator has chosen this.
+		}
 		remedy := "add a replica that can be a synchronous standby"
 		if mode := e.clusterState.Config.SynchronousCrossSite; mode.WithFallbackToOtherSites() != mode {
 			remedy += ", or set synchronous_cross_site to " + string(mode.WithFallbackToOtherSites())
 		}
-		e.addFinding(problemcode.FailoverBlocksWrites, "",
+		e.addFindingAs(severity, problemcode.FailoverBlocksWrites, "",
 			fmt.Sprintf("%s would take over if %s failed, but: %s", predicted.Leader, leader, predicted.Why),
 			cmp.Or(forecast.BrokenLinkRemedy(predicted), remedy+", or turn off synchronous_mode_strict"))
 	}
@@ -477,7 +483,7 @@ func (e *evaluation) checkLeaderCanCommit() {
 	}
 	if forecast := e.forecast(""); forecast.Leader == leader.Name && !forecast.Writes {
 		remedy := e.remediesOr("start a synchronous standby")
-		if len(e.Members) == 1 && e.clusterState.Config.SynchronousModeStrict {
+		if len(e.Members) == 1 && e.clusterState.IsStrict() {
 			remedy = addMemberRemedy + ", or turn off synchronous_mode_strict and accept unreplicated commits"
 		}
 		e.addFinding(problemcode.CommitsBlocked, leader.Name, forecast.Why, remedy)

@@ -41,6 +41,7 @@ func healthy() *fixture {
 		"lease":      `{"format":1,"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
 		"status":     `{"optime":5000,"retain_slots":["pg1","pg2","pg3"]}`,
 	}}
+	f.options.IgnoredCodes = []string{string(problemcode.DurabilityWeak)} // See TestDurabilityFindings.
 	f.Cluster = "demo"
 	f.At = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	f.configure("")
@@ -71,9 +72,10 @@ func healthy() *fixture {
 	return f
 }
 
-// configure sets the dynamic configuration. Each of the settings starts with a comma.
+// configure sets the dynamic configuration, which is asynchronous unless the settings override that. Each starts with a comma.
 func (f *fixture) configure(settings string) {
-	f.keys["config"] = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":false` + settings + `}`
+	f.keys["config"] = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":false,"commit_hold":true,` +
+		`"synchronous_mode":false,"synchronous_mode_strict":false` + settings + `}`
 }
 
 func (f *fixture) synchronous(settings string) {
@@ -308,7 +310,15 @@ var evaluateTests = []evaluateTest{
 	{"strict mode with one standby", func(f *fixture) {
 		f.synchronous(`,"synchronous_mode_strict":true`)
 		f.shrink(2)
-	}, Warning, "failover_blocks_writes"},
+	}, OK, "failover_blocks_writes"},
+	{"two data members, and no choice", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":"auto"`)
+		f.shrink(2)
+	}, Warning, "two_data_members"},
+	{"no commit_hold", func(f *fixture) {
+		f.synchronous(`,"synchronous_mode_strict":"auto","commit_hold":null`)
+		f.options.IgnoredCodes = nil
+	}, Warning, "durability_weak"},
 	{"strict mode without standbys", func(f *fixture) {
 		f.synchronous(`,"synchronous_mode_strict":true`)
 		fail(f.pg2, errRefused)
@@ -511,7 +521,7 @@ var evaluateTests = []evaluateTest{
 	}, Critical, "member_unreachable:pg1"},
 	{"ignored finding", func(f *fixture) {
 		f.pg3.Status.ServerVersion++
-		f.options.IgnoredCodes = []string{"postgres_version_differs"}
+		f.options.IgnoredCodes = append(f.options.IgnoredCodes, "postgres_version_differs")
 	}, OK, ""},
 }
 

@@ -42,8 +42,8 @@ func describeDurability(c cluster.Cluster) string {
 		return async + "the synchronous_commit setting does not wait for standbys"
 	case !strings.EqualFold(key.Leader, leader):
 		return "durability unknown, because " + leader + " has not published its synchronous standbys yet"
-	case len(key.Standbys) == 0 && d.SynchronousModeStrict:
-		return "blocked, because " + none + " and synchronous_mode_strict is on"
+	case len(key.Standbys) == 0 && c.IsStrict():
+		return "blocked, because " + none + " and synchronous_mode_strict requires one"
 	case len(key.Standbys) == 0 && slices.ContainsFunc(c.Members, isStreaming):
 		return async + "no streaming standby is confirmed as synchronous"
 	case len(key.Standbys) == 0:

@@ -45,7 +45,7 @@ func TestWhatCommitsSurvive(t *testing.T) {
 		"degraded": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":0,"sync_standby":null}`, "1",
 			async + "no synchronous standby is available"},
 		"strict": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1", `{"leader":"pg1","sync_standby":""}`,
-			"1", "blocked, because no synchronous standby is available and synchronous_mode_strict is on"},
+			"1", "blocked, because no synchronous standby is available and synchronous_mode_strict requires one"},
 		"strict, the standby is lost": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1",
 			`{"leader":"pg1","quorum":0,"sync_standby":"pg2"}`, "13",
 			"blocked, because too few synchronous standbys are running (required: pg2)"},

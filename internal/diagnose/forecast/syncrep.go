@@ -102,7 +102,7 @@ func (w *simulation) predictCommitStall(leader string) commitStall {
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.ConvergedState(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{heldStandbys: held, blockedReason: fmt.Sprintf(
-			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
+			"commits block because %s has no synchronous standby, and synchronous_mode_strict requires one", leader)}
 		if missing := w.unreachableAmong(sync.Standbys); len(missing) > 0 {
 			h.remedies = append(h.remedies, restoreMemberRemedy(strings.Join(missing, " and ")))
 		}
@@ -192,7 +192,9 @@ func ResumeReplayRemedy(m cluster.Member) string {
 // syncTarget is the simulated counterpart of replication.Sync.targetState.
 func (w *simulation) syncTarget(leader string, mode dynconfig.CrossSiteMode) syncrep.Target {
 	d := w.policyConfig.Dynamic
-	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
+	primary, _ := w.beforeFailure.Member(leader)
+	d.StrictAuto = d.StrictAuto && primary.Pgregent != "" // Patroni reads auto as off.
+	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: w.beforeFailure.Sync.IsStrict(d), Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var standbys []syncrep.Standby
 	for _, s := range w.possibleSyncStandbys(leader) {
@@ -204,7 +206,6 @@ func (w *simulation) syncTarget(leader string, mode dynconfig.CrossSiteMode) syn
 	slices.SortStableFunc(standbys, func(a, b syncrep.Standby) int { // Current synchronous standbys are preferred.
 		return policy.CompareTrueLast(!slices.Contains(voters, a.Name), !slices.Contains(voters, b.Name))
 	})
-	primary, _ := w.beforeFailure.Member(leader)
 	placement := syncrep.Placement{Mode: mode, LeaderSite: primary.Site}
 	v.Active, v.Excluded = placement.Select(standbys, v.Count, v.All), placement.Excluded(w.beforeFailure.Members)
 	v.Ready = v.Active

@@ -354,3 +354,28 @@ func TestRenew(t *testing.T) {
 	_, err = RenewWitnessCertificate(t.Context(), dir, c.store)
 	require.ErrorContains(t, err, "unknown authority")
 }
+
+func TestWitnessOfTwoDataMembersRequiresChoice(t *testing.T) {
+	c := newTestCluster(t)
+	check := func(strict string) error {
+		c.put(cluster.KeyConfig, []byte(`{"synchronous_mode":"quorum","synchronous_mode_strict":`+strict+`}`))
+		client, err := Connect(t.Context(), c.token(time.Hour))
+		require.NoError(t, err)
+		witness := newCandidate(t, "witness")
+		witness.Witness = true
+		_, err = client.Check(t.Context(), witness)
+		return err
+	}
+	require.NoError(t, check(`"auto"`), "one data member")
+
+	c.put(cluster.KeySeenMembers, []byte(`{"pg1":{},"pg2":{}}`))
+	for _, strict := range []string{`"auto"`, "null"} {
+		var refused *RefusedError
+		require.ErrorAs(t, check(strict), &refused)
+	}
+	require.NoError(t, check("true"))
+	require.NoError(t, check("false"))
+
+	c.put(cluster.KeySeenMembers, []byte(`{"pg1":{},"pg2":{},"pg3":{}}`))
+	require.NoError(t, check(`"auto"`), "three data members")
+}

@@ -137,6 +137,10 @@ func (s *server) validateJoinRequest(ctx context.Context, r *http.Request, ca *p
 		if !a.cluster.HasEmbeddedDCS() {
 			return nil, refusef("a witness is a member of the embedded DCS, but this cluster uses an external one")
 		}
+		if a.state.NeedsStrictModeChoice(snap) {
+			return nil, refusef("a witness holds no data, so a failure would leave one copy of each commit; on a data member, %s; "+
+				"then repeat this command", cluster.StrictModeChoice)
+		}
 		a.cluster.Users, a.cluster.HBA, a.cluster.Repository = nil, nil, nil
 	}
 	return a, a.checkUnique(reg)

@@ -16,6 +16,7 @@ var dangerousCommand = regexp.MustCompile(`pgregent (reinit|dcs recover|remove|m
 // evidence lists the files whose messages may advise a dangerous command, with what the code has established before it does.
 var evidence = map[string]string{
 	"cmd/daemon/pki.go":                             "the certificate of this witness has expired",
+	"cmd/internal/ctl/dcsrecover.go":                "the operator has named the members as lost",
 	"cmd/internal/ctl/overview.go":                  "the member has no key and does not respond",
 	"cmd/internal/embedded/server/join.go":          "another member has the name or the address",
 	"cmd/internal/setup/formerpeers.go":             "a cluster connects to this machine, which has no files of a member",
@@ -23,6 +24,7 @@ var evidence = map[string]string{
 	"internal/agent/bootstrap.go":                   "this member's bootstrap has failed",
 	"internal/agent/dataproblems.go":                "a rewind has failed, or a part of the data directory is missing",
 	"internal/agent/replication/blockedslots.go":    "the slot is the placeholder of a blocked slot, and has no position",
+	"internal/agent/replication/sync.go":            "commits are blocked, and no other member has a key",
 	"internal/agent/replication/walavailability.go": "the leader has removed WAL that the replica needs",
 	"internal/core/planned/upgradesupervise.go":     "the replica differs from the primary in data_checksums",
 	"internal/core/policy/bootstrap.go":             "the DCS has lost its keys, and no member may lead",

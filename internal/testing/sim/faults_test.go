@@ -111,6 +111,8 @@ func codeBugs() []codeBug {
 			"var standbys []standbyPosition", rollback},
 		{"a rolled-back synchronous standby is promoted", "internal/core/policy/rollback.go", "(wasPrimary || synchronous) &&",
 			"(wasPrimary || synchronous && false) &&", recordedRollback},
+		{"a leader commits alone after it has had a standby", "internal/wire/cluster/strict.go", "d.StrictAuto && s.HasHadStandby()", "false",
+			sim.Options{Init: true}},
 		{"a promotion is not announced", "internal/agent/renew.go", "if announce.ID != \"\" {", "if false {", focus("kill-new")},
 		{"a DCS read does not yield the scheduler", "internal/agent/adapters.go",
 			"return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })",

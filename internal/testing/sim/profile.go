@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -106,8 +107,15 @@ func (p *seedProfile) drawInitCluster(r *rand.Rand) {
 	if p.hasWitness = r.IntN(3) == 0; p.hasWitness {
 		members, p.nodeNames = "a b "+witnessHost+":witness", p.nodeNames[:2]
 	}
-	p.ttl, p.hasFailsafe = dynconfig.Default()["ttl"].(int), true
-	p.clusterCommand = "cluster " + members + " embedded pki synchronous_mode=quorum early=on failsafe=on"
+	settings := dynconfig.Default()
+	if p.hasWitness { // The operator has to choose, unless the witness joins before the second data member.
+		settings["synchronous_mode_strict"] = pickRandom[any](r, false, true, settings["synchronous_mode_strict"])
+	}
+	p.ttl, p.hasFailsafe = settings["ttl"].(int), true
+	p.clusterCommand = "cluster " + members + " embedded pki early=on"
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		p.clusterCommand += fmt.Sprintf(" %s=%v", name, settings[name])
+	}
 }
 
 // drawCluster draws a cluster of two to five members with an external DCS.

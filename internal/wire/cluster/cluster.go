@@ -275,6 +275,8 @@ type Sync struct {
 	Leader   string
 	Standbys []string // the synchronous standbys, sorted
 	Quorum   int
+	// HadStandby says that the key has named a synchronous standby, although it names none now. Patroni ignores and drops it.
+	HadStandby bool
 }
 
 // LeaderStatus is the `status` key, which the leader maintains.

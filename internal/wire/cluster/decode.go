@@ -161,6 +161,7 @@ func decodeSync(k Key, value []byte) Sync {
 		}
 	}
 	slices.Sort(s.Standbys)
+	s.HadStandby, _ = m["had_standby"].(bool)
 	if q, ok := asInt(m["quorum"]); ok && q > 0 && q < 1000 {
 		s.Quorum = int(q)
 	}

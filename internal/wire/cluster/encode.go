@@ -228,10 +228,11 @@ func EncodeSync(s Sync) []byte {
 		standbys = &all
 	}
 	return encodePatroniJSON(struct {
-		Leader   string  `json:"leader"`
-		Quorum   int     `json:"quorum"`
-		Standbys *string `json:"sync_standby"`
-	}{s.Leader, s.Quorum, standbys})
+		Leader     string  `json:"leader"`
+		Quorum     int     `json:"quorum"`
+		Standbys   *string `json:"sync_standby"`
+		HadStandby bool    `json:"had_standby,omitempty"`
+	}{s.Leader, s.Quorum, standbys, s.HadStandby})
 }
 
 // archiveJSON is the JSON form of ArchiveStatus in the `status` key.

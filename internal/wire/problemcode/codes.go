@@ -439,7 +439,8 @@ var (
 	// Remedy: Add a replica or make one eligible.
 	FailoverImpossible = define("failover_impossible", critical)
 
-	// The new leader would have no synchronous standby, as in strict mode with two members.
+	// The new leader would have no synchronous standby, and strict mode requires one. Only a note if the cluster has two data
+	// members and `synchronous_mode_strict` is on.
 	// Remedy: Add a replica.
 	FailoverBlocksWrites = define("failover_blocks_writes", warning)
 

@@ -38,9 +38,10 @@ var (
 	// running checkpoint to end.
 	NoSyncStandby = define("no_sync_standby", warning)
 
-	// Commits wait for a synchronous standby that is unavailable, for example because `synchronous_mode_strict` is on
-	// and there is none.
-	// Remedy: Start or repair a replica, remove its `nosync` tag, or turn strict mode off.
+	// Commits wait for a synchronous standby that is unavailable, for example because `synchronous_mode_strict` requires
+	// one and there is none.
+	// Remedy: Start or repair a replica, remove its `nosync` tag, or
+	// [let the leader commit alone](docs/tasks/synchronous-replication.md#when-no-standby-is-left).
 	CommitsBlocked = define("commits_blocked", critical)
 
 	// Commits wait for a disconnected standby, and the leader cannot update the `sync` key.
@@ -74,4 +75,16 @@ var (
 	// `synchronous_mode` is enabled, but the commits of some roles or databases do not wait for a standby.
 	// Remedy: If that is not intended, reset it with `ALTER ROLE` or `ALTER DATABASE`.
 	SynchronousCommitOverridden = define("synchronous_commit_overridden", warning)
+)
+
+// Findings about durability.
+var (
+	// `synchronous_mode`, `synchronous_mode_strict` or `commit_hold` is weaker than in a new cluster, so acknowledged commits can be
+	// lost. Only a note for a setting that is explicitly off.
+	// Remedy: Run the printed command, which [adopts the defaults](docs/tasks/synchronous-replication.md#adopt-the-defaults).
+	DurabilityWeak = define("durability_weak", warning)
+
+	// The cluster has two data members, and `synchronous_mode_strict` is neither on nor off.
+	// Remedy: Add a data member, or [choose](docs/tasks/synchronous-replication.md#two-data-members) what happens when one fails.
+	TwoDataMembers = define("two_data_members", warning)
 )

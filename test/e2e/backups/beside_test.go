@@ -25,7 +25,7 @@ func TestRestoreNextToCluster(t *testing.T) {
 	c := initrig.New(t)
 	repository := filepath.Join(c.RootDir, "repository")
 	require.NoError(t, os.Mkdir(repository, 0o700))
-	leader := c.Init("pg1")
+	leader := c.Init("pg1", initrig.CommitAlone)
 	leader.Run("backup", "enable", repository, "--force")
 	standby := c.Join("pg2")
 	c.AwaitHealthy()

@@ -21,13 +21,18 @@ type cluster struct {
 	repository string
 }
 
-// newCluster returns a healthy cluster of the members pg1, pg2 and so on. Backups are not enabled yet.
+// newCluster returns a healthy cluster of the members pg1, pg2 and so on. Backups are not enabled yet. Each of two members
+// may commit alone.
 func newCluster(t *testing.T, members int) *cluster {
 	t.Helper()
 	c := &cluster{Cluster: initrig.New(t)}
 	c.repository = filepath.Join(c.RootDir, "repository")
 	require.NoError(t, os.Mkdir(c.repository, 0o700))
-	c.Init("pg1")
+	var options []string
+	if members == 2 {
+		options = []string{initrig.CommitAlone}
+	}
+	c.Init("pg1", options...)
 	for i := 2; i <= members; i++ {
 		c.Join(fmt.Sprint("pg", i))
 	}

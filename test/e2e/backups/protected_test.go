@@ -19,7 +19,7 @@ import (
 // its state during a replay, and the replacement of the CA.
 func TestProtectedSettings(t *testing.T) {
 	c := initrig.New(t)
-	pg1 := c.Init("pg1", "--set", "ttl=30", "--set", "retry_timeout=10", "--set", "postgresql.parameters.archive_mode=on",
+	pg1 := c.Init("pg1", initrig.CommitAlone, "--set", "ttl=30", "--set", "retry_timeout=10", "--set", "postgresql.parameters.archive_mode=on",
 		"--set", "postgresql.parameters.archive_command=true first")
 	edit := func(m *initrig.Member, args ...string) (string, error) {
 		return m.Command(append([]string{"edit-config", "--protected", "--force"}, args...)...)

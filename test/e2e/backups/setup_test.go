@@ -75,7 +75,8 @@ func requireRefused(t *testing.T, m *initrig.Member, message string, args ...str
 }
 
 func TestRestoreLostCluster(t *testing.T) {
-	c, keyFile := initWithBackups(t, "--cluster", "shop", "--backup-clone-from-repository", "--set", "postgresql.parameters.work_mem=5MB",
+	c, keyFile := initWithBackups(t, "--cluster", "shop", "--backup-clone-from-repository", initrig.CommitAlone,
+		"--set", "postgresql.parameters.work_mem=5MB",
 		"--set", "postgresql.parameters.shared_preload_libraries=auto_explain", "--set", "postgresql.parameters.max_prepared_transactions=2")
 	pg1 := c.Members[0]
 	pg1.AwaitValue("SHOW archive_mode", "on")

@@ -122,7 +122,7 @@ func TestPrivilegedSuperuserNeedsCertificate(t *testing.T) {
 		}
 	}
 	require.True(t, initrig.Await(func() bool {
-		_, err := joined.Command("check", "--ignore=disk_low,dcs_too_few_voters,failover_impossible")
+		_, err := joined.Command("check", "--ignore=disk_low,dcs_too_few_voters,failover_impossible,two_data_members")
 		return err == nil
 	}))
 }
@@ -133,7 +133,7 @@ func TestPrivilegedStandbyFeedback(t *testing.T) {
 	machines := rig.NewSwitch(t, 2)
 	leader, standby := newMemberOn(c, machines[0]), newMemberOn(c, machines[1])
 	// A conflict would cancel a query at once.
-	leader.Init("--set", "postgresql.parameters.max_standby_streaming_delay=0", "--set", "member_slots_ttl=5s")
+	leader.Init(initrig.CommitAlone, "--set", "postgresql.parameters.max_standby_streaming_delay=0", "--set", "member_slots_ttl=5s")
 	standby.StartJoin()
 	c.AwaitHealthy()
 	awaitSlot := func(condition string) {

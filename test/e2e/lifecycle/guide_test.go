@@ -23,8 +23,12 @@ type guide struct {
 }
 
 // newGuide creates a healthy cluster with the members pg1, which is the leader, to pgN. options are passed to init.
+// Unless they say otherwise, each of two members may commit alone.
 func newGuide(t *testing.T, members int, options ...string) *guide {
 	g := &guide{Cluster: initrig.New(t), t: t, page: "embedded-dcs.md", machines: map[string]*initrig.Member{}}
+	if members == 2 {
+		options = append([]string{initrig.CommitAlone}, options...)
+	}
 	g.machines["pg1"] = g.Init("pg1", slices.Concat([]string{"--set", "loop_wait=1"}, options)...)
 	for i := 2; i <= members; i++ {
 		name := fmt.Sprintf("pg%d", i)

@@ -17,7 +17,7 @@ import (
 // It never waits for a name, because the commands promise that it is in effect when they return.
 func TestCertificateNames(t *testing.T) {
 	c := initrig.New(t)
-	pg1 := c.Init("pg1", "--set", "certificate_names=first.example")
+	pg1 := c.Init("pg1", initrig.CommitAlone, "--set", "certificate_names=first.example")
 	setNames := func(names string) (string, error) {
 		return pg1.Command("edit-config", "--protected", "--force", "--set", "certificate_names="+names)
 	}

@@ -14,7 +14,7 @@ import (
 
 // loseMajority creates a cluster, loses its leader and another member, and recovers on pg3.
 func loseMajority(t *testing.T) (g *guide, lost []*initrig.Member, survivor *initrig.Member) {
-	g = newGuide(t, 3)
+	g = newGuide(t, 3, initrig.CommitAlone)
 	lost, survivor = g.Members[:2], g.Members[2]
 	g.awaitWhole(3)
 	g.requireRefused(survivor, "has a quorum", "dcs", "recover", "--lost", "pg1,pg2", "--force")
@@ -98,8 +98,9 @@ func TestSecondPrimaryStopsOnContact(t *testing.T) {
 }
 
 // TestRecoverLeaderOfTwo loses the standby of a cluster of two machines, which stops writes as list has predicted.
+// They continue when the standby has been removed.
 func TestRecoverLeaderOfTwo(t *testing.T) {
-	g := newGuide(t, 2)
+	g := newGuide(t, 2, "--set", "synchronous_mode_strict=auto")
 	pg1, pg2 := g.Members[0], g.Members[1]
 	g.awaitWhole(2)
 	g.awaitOutput(pg1, "^OUTAGE", "whatif", "--lost", "pg2")
@@ -114,7 +115,8 @@ func TestRecoverLeaderOfTwo(t *testing.T) {
 	g.requireRefused(pg1, "must name all other members (pg2)", "dcs", "recover", "--force")
 	g.requireRefused(pg1, "no input for the prompt", "dcs", "recover", "--lost", "pg2")
 	pg1.Run("dcs", "recover", "--lost", "pg2", "--force")
-	pg1.Run("dcs", "recover", "--lost", "pg2", "--force")
+	require.Contains(t, pg1.Run("dcs", "recover", "--lost", "pg2", "--force"), "pgregent member remove")
+	pg1.Run("member", "remove", "pg2", "--force")
 	g.Exec("INSERT INTO t VALUES ('recovered')")
 	g.awaitNotes(pg1, "before recovered")
 }

@@ -25,7 +25,7 @@ func TestCheckTestsRoutesAndConsumers(t *testing.T) {
 	require.NoError(t, err)
 	config = fmt.Appendf(config, "pgbouncer: {consoles: ['%s'], server: '127.0.0.1:%d'}\n", pooler.AdminDSN(), leader.PGPort)
 	require.NoError(t, os.WriteFile(leader.Config, config, 0o600))
-	leader.Init()
+	leader.Init(initrig.CommitAlone)
 	standby := c.Join("pg2")
 	c.AwaitHealthy()
 

@@ -23,7 +23,7 @@ import (
 // TestVerdictAfterLossOfWitness checks that the metrics, check, list and the data of the status page agree.
 func TestVerdictAfterLossOfWitness(t *testing.T) {
 	c := initrig.New(t)
-	members := []*initrig.Member{c.Init("pg1"), c.Join("pg2")}
+	members := []*initrig.Member{c.Init("pg1", initrig.CommitAlone), c.Join("pg2")}
 	witness := c.Join("pg3", "--witness")
 	leader := c.AwaitHealthy()
 	get := prometheusClient(t, leader.PKIFile(""))

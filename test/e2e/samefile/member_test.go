@@ -45,7 +45,7 @@ type side struct {
 // daemonEnv returns the environment for both daemons.
 func daemonEnv(scripts string) []string {
 	return []string{"PATH=" + scripts + ":" + os.Getenv("PATH"), "HOME=" + scripts, "LANG=C.UTF-8", "SITE=east",
-		"PGDATA=/somewhere/else", "PGPASSFILE=/srv/pgpass", "PATRONI_REPLICATION_PASSWORD=rep-secret",
+		"PATRONI_DEFAULTS=true", "PGDATA=/somewhere/else", "PGPASSFILE=/srv/pgpass", "PATRONI_REPLICATION_PASSWORD=rep-secret",
 		"PGREGENT_CACHE=" + os.Getenv("PGREGENT_CACHE")}
 }
 

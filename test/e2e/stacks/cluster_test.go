@@ -89,7 +89,7 @@ pg1-user={{.Superuser}}
 	for _, name := range []string{"patroni", "patronictl"} {
 		require.NoError(c.T, os.Symlink(rig.ProgramPath("pgregent"), c.program(d, name)))
 	}
-	c.env[d] = []string{"PATH=" + c.home(d, "bin") + ":" + c.PGBinDir + ":" + os.Getenv("PATH")}
+	c.env[d] = []string{"PATH=" + c.home(d, "bin") + ":" + c.PGBinDir + ":" + os.Getenv("PATH"), "PATRONI_DEFAULTS=true"}
 	d.Command = []string{c.program(d, "patroni")}
 	d.ModifyCmd = func(cmd *exec.Cmd) { cmd.Dir, cmd.Env = c.home(d), append(cmd.Environ(), c.env[d]...) }
 }

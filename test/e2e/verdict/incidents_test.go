@@ -176,7 +176,7 @@ func onMachines(stopsNameServer bool, options ...string) step {
 }
 
 func returnWitnessWithExpiredCertificate(b *testbed) error {
-	b.leader = b.Init("pg1")
+	b.leader = b.Init("pg1", initrig.CommitAlone)
 	b.Join("pg2")
 	witness := b.Join("pg3", "--witness")
 	err := b.awaitOK()

@@ -24,6 +24,9 @@ import (
 // Timeout is how long the package waits for a member or the cluster.
 const Timeout = 2 * time.Minute
 
+// CommitAlone is the option of init with which a cluster of two data members accepts a witness, and writes while one of them is down.
+const CommitAlone = "--set=synchronous_mode_strict=false"
+
 // Cluster is a set of members on this machine.
 type Cluster struct {
 	T       testing.TB

@@ -89,13 +89,20 @@ postgresql:
 		d.clientCIDR(), extra)), 0o600))
 }
 
-// dynamicConfig returns bootstrap.dcs, which is BootstrapDCS with the settings of PostgreSQL that every cluster needs.
+// dynamicConfig returns bootstrap.dcs, which is BootstrapDCS with the settings of PostgreSQL that every cluster needs. Unless it
+// is InitDCS, a test states the modes of replication that it uses, and the others are off.
 func (c *Cluster) dynamicConfig() string {
 	connections := fmt.Sprintf("parameters: {max_connections: %d", c.options.MaxConnections)
 	if strings.HasPrefix(c.BootstrapDCS, InitDCS) {
 		return strings.Replace(c.BootstrapDCS, "parameters: {", connections+", ", 1)
 	}
-	return c.BootstrapDCS + "\n    postgresql:\n      use_pg_rewind: true\n      " + connections + "}"
+	config := c.BootstrapDCS
+	for _, name := range []string{"synchronous_mode", "synchronous_mode_strict"} {
+		if !strings.Contains(config, name+":") {
+			config += "\n    " + name + ": false"
+		}
+	}
+	return config + "\n    postgresql:\n      use_pg_rewind: true\n      " + connections + "}"
 }
 
 // dcsSection returns the section of the configuration file that selects the DCS.

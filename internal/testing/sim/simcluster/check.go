@@ -58,6 +58,9 @@ type oracle struct {
 
 	// isStrictModeApplied is set once a commit has waited for a standby in strict mode, until an operator ends that mode.
 	isStrictModeApplied bool
+	// hasHadSyncStandby is set once the sync key has named a standby under synchronous_mode_strict: auto, until an operator ends that mode.
+	hasHadSyncStandby bool
+	removedMembers    map[string]bool // by name; see trackStrictAuto
 	// acquisitionOrder numbers the acquisitions. Unlike epochs, it does not go back when the DCS is restored.
 	acquisitionOrder map[acquisition]int
 	acquisitionCount int

@@ -13,9 +13,9 @@ import (
 
 // The clusters on which the maintenance commands are played.
 const (
-	initSettings    = " embedded pki synchronous_mode=quorum early=on failsafe=on"
+	initSettings    = " embedded pki synchronous_mode=quorum synchronous_mode_strict=auto early=on failsafe=on"
 	initCluster     = "cluster a b c" + initSettings
-	witnessCluster  = "cluster a b w:witness" + initSettings
+	witnessCluster  = "cluster a b w:witness" + initSettings + " synchronous_mode_strict=false"
 	externalCluster = "cluster a b c synchronous_mode=quorum early=on failsafe=on"
 	asyncCluster    = "cluster a b c"
 	strictCluster   = "cluster a b c embedded synchronous_mode=on synchronous_mode_strict=true"

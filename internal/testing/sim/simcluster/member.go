@@ -75,7 +75,7 @@ func (n *Node) startAgent() {
 		Roster: a.roster(), Restorer: restorer{&controller{a: a, n: n}},
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: agentVersion,
 		Options: settings.Options{
-			Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), Local: local,
+			Tags: n.tags, Bootstrap: n.w.bootstrapConfig(), PatroniDefaults: true, Local: local,
 			OnReload: func(context.Context) (settings.ReloadResult, error) {
 				return settings.ReloadResult{Tags: n.tags, Local: local}, nil
 			},

@@ -284,6 +284,7 @@ func (n *Node) onServerWritable() {
 	n.pg.standbyWait.began = n.clock()
 	if n.pg.acks.Count == 0 {
 		n.checkSyncKeyNamesNoOther()
+		n.checkOthersWereRemoved()
 	}
 	n.w.writeHistory.beginInterval(n)
 	if n.pg.walTipBeforeAdmission = n.disk.walTip; !n.disk.rejectsClients && !n.isPatroni { // Patroni admits clients immediately

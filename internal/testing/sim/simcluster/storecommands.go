@@ -81,6 +81,7 @@ func (w *World) applyOperatorWrite(op dcs.Op) {
 	d := dynconfig.Parse(conf)
 	w.oracle.synchronousModeWasOff = w.oracle.synchronousModeWasOff || d.SynchronousMode == ""
 	w.oracle.isStrictModeApplied = w.oracle.isStrictModeApplied && d.SynchronousModeStrict
+	w.oracle.hasHadSyncStandby = w.oracle.hasHadSyncStandby && d.StrictAuto && d.SynchronousMode != ""
 	if !d.StandbyCluster {
 		w.standbyClusterSince = 0
 	}
@@ -119,8 +120,8 @@ func (w *World) patchConfig(settings map[string]any) {
 
 // bootstrapConfig returns the configuration that a bootstrap writes.
 func (w *World) bootstrapConfig() map[string]any {
-	conf := dynconfig.Default()
-	conf["failsafe_mode"] = false // scenarios enable it explicitly
+	conf := dynconfig.Initial(nil, true) // Scenarios state their mode of replication.
+	conf["failsafe_mode"] = false        // scenarios enable it explicitly
 	if w.configOverrides["synchronous_mode"] != nil {
 		conf["early_failover"] = false // likewise
 	}

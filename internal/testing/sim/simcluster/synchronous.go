@@ -63,6 +63,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	}
 	if n.pg.isPrimary && n.pg.acks.Count > 0 && acks.Count == 0 {
 		n.checkSyncKeyNamesNoOther()
+		n.checkOthersWereRemoved()
 		n.checkStandbysAreGone(loopWait)
 	}
 	n.pg.syncStandbyNames = value
@@ -101,6 +102,41 @@ func (n *Node) checkSyncKeyNamesNoOther() {
 		if o.name != n.name && c.Sync.Names(o.name) {
 			n.w.reportViolation("I6", "%s commits alone although the sync key allows the promotion of %s", n.host, o.name)
 		}
+	}
+}
+
+// checkOthersWereRemoved checks the rule of synchronous_mode_strict: auto in I6 for a primary that begins to commit alone.
+func (n *Node) checkOthersWereRemoved() {
+	t := &n.w.oracle
+	if n.isRemote || !t.hasHadSyncStandby {
+		return
+	}
+	t.hasHadSyncStandby = false
+	for _, o := range n.w.Nodes() {
+		if o.name != n.name && !n.isPatroni && !t.removedMembers[o.name] {
+			n.w.reportViolation("I6", "%s commits alone although the cluster has had a synchronous standby, and %s was not removed", n.host, o.name)
+		}
+	}
+}
+
+// trackStrictAuto runs at each decision of a primary, with the keys c that it has last read. It notes when the rule of
+// synchronous_mode_strict: auto begins to apply, and which members an operator has removed since they last were synchronous.
+func (n *Node) trackStrictAuto(c cluster.Cluster) {
+	t := &n.w.oracle
+	if t.removedMembers == nil {
+		t.removedMembers = map[string]bool{}
+	}
+	for _, o := range n.pg.standbyWait.established {
+		delete(t.removedMembers, o.name)
+	}
+	if c.MemberRemoval.Active() {
+		t.removedMembers[c.MemberRemoval.Member] = true
+	}
+	applies := func(c cluster.Cluster) bool {
+		return c.Config.SynchronousMode != "" && c.Config.StrictAuto && len(c.Sync.Standbys) > 0
+	}
+	if !t.hasHadSyncStandby && applies(c) {
+		t.hasHadSyncStandby = applies(n.w.decoder.Decode(n.currentStore().snapshot()))
 	}
 }
 
@@ -146,6 +182,7 @@ func (n *Node) establishStandbys(c cluster.Cluster) {
 	}
 	wait := &n.pg.standbyWait
 	wait.loopWait = c.Config.LoopWait
+	n.trackStrictAuto(c)
 	isEligible := func(o *Node) bool {
 		m, _ := c.Member(o.name)
 		placement := syncrep.Placement{Mode: c.Config.SynchronousCrossSite, LeaderSite: n.site}

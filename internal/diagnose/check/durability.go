@@ -1,0 +1,66 @@
+package check
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/pgregent/pgregent/internal/config/dynconfig"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/problemcode"
+)
+
+// checkDurability reports the stored settings that can lose commits, and a cluster of two that has not chosen between
+// its writes and its commits.
+func (e *evaluation) checkDurability() {
+	c := &e.clusterState
+	if !c.Config.Present || c.Config.Err != nil {
+		return
+	}
+	needsChoice := c.NeedsStrictModeChoice(e.Snapshot)
+	if needsChoice {
+		consequence := "the other one commits alone"
+		if c.Config.StrictAuto {
+			consequence = "writes stop"
+		}
+		e.addFinding(problemcode.TwoDataMembers, "", "the cluster has two data members, so "+consequence+" if either fails",
+			cluster.StrictModeChoice)
+	}
+
+	var missing, stated []dynconfig.WeakSetting
+	for _, s := range dynconfig.WeakSettings(c.Config.Raw) {
+		switch {
+		case s.Stated:
+			stated = append(stated, s)
+		case needsChoice && s.Name == "synchronous_mode_strict": // The default is no answer for two members.
+		default:
+			missing = append(missing, s)
+		}
+	}
+	if len(missing) > 0 {
+		cause, remedy := describeWeakSettings(missing, "is not set")
+		e.addFinding(problemcode.DurabilityWeak, "", cause, remedy+"; to accept a risk instead, set its setting to false")
+	}
+	if len(stated) > 0 { // The operator has named these risks.
+		cause, remedy := describeWeakSettings(stated, "is off")
+		e.addFindingAs(OK, problemcode.DurabilityWeak, "", cause, remedy)
+	}
+	if c.Config.SynchronousMode != "" && c.Config.StrictAuto && c.HasPatroniMember() {
+		e.addFinding(problemcode.DurabilityWeak, "",
+			"Patroni reads synchronous_mode_strict: auto as off, so a Patroni leader without standbys commits alone",
+			"finish the migration, or run `pgregent edit-config -s synchronous_mode_strict=true`")
+	}
+}
+
+// describeWeakSettings returns the risks of the settings, and the command that gives them the values of a new cluster.
+func describeWeakSettings(settings []dynconfig.WeakSetting, state string) (cause, remedy string) {
+	var risks []string
+	command, restart := "pgregent edit-config", ""
+	for _, s := range settings {
+		risks = append(risks, fmt.Sprintf("%s %s, so %s", s.Name, state, s.Risk))
+		command += fmt.Sprintf(" -s %s=%v", s.Name, s.Default)
+		if s.Name == "commit_hold" {
+			restart = ", and then `pgregent restart --rolling`"
+		}
+	}
+	return "the durability guarantee is weaker than in a new cluster: " + strings.Join(risks, "; "), "run `" + command + "`" + restart
+}
