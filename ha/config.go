@@ -78,7 +78,8 @@ type Config struct {
 	// synchronous_mode_strict is auto, and failsafe_mode and commit_hold are on.
 	Bootstrap map[string]any
 	// PatroniDefaults selects Patroni's defaults where pgregent's are safer: a new cluster has synchronous_mode,
-	// synchronous_mode_strict and commit_hold off, unless Bootstrap sets them. A failover can then lose commits.
+	// synchronous_mode_strict and commit_hold off, unless Bootstrap sets them. A failover can then lose commits. Only declared
+	// logical slots follow the leader, and no subscription is altered.
 	PatroniDefaults bool
 	// NoBootstrap prevents the node from creating a cluster. It waits for another member to do so.
 	NoBootstrap bool
