@@ -6,7 +6,7 @@
  * lost messages need no steps of their own.
  */
 
-mtype = { nothing, everything, I1, I5, I13, L4, G2, G4 }
+mtype = { nothing, everything, I1, I5, I13, I28, L4, G2, G4 }
 
 /* -DWITHOUT=name removes one rule or assumption. */
 #ifndef WITHOUT

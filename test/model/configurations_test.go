@@ -78,6 +78,17 @@ var configurations = []configuration{
 		{"R8_release_needs_proof", "I5"},
 		{"assume_not_forced", "I5"},
 	}},
+	{name: "readlease", file: "readlease.pml", needs: []need{
+		{"R18_count_from_request", "I28"},
+		{"R18_enough_promises", "I28"},
+		{"R18_refuse_after_leaving", "I28"},
+		{"R18_wait_for_promise", "I28"},
+		{"R18_wait_after_restart", "I28"},
+		{"R18_heed_pin", "I28"},
+		{"R18_enforce_before_unpin", "I28"},
+		{"R18_lift_after_pin", "I28"},
+		{"R18_key_change_pins", "I28"},
+	}},
 	{name: "emptied-plain", file: "restore.pml", defines: []string{"MODE=plain", "LOSS=emptied"}, needs: []need{
 		{"R4d_wait", "I1"},
 		{"R16_mark", "I1"},
