@@ -195,7 +195,6 @@ type Status struct {
 	PendingRestart map[string]Change
 	SyncNames      string // effective synchronous_standby_names
 	SyncCommit     string // effective default of synchronous_commit
-	CancelledWaits uint64 // synchronous replication waits cancelled by clients, counted from the server log
 }
 
 // Disk is a file system that the server needs to write to.

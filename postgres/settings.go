@@ -23,6 +23,9 @@ type Settings struct {
 	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
 	RejectClients bool
+	// LogWarnings requires every warning to be written to standard error, where the guard holds a commit whose wait for a standby
+	// was canceled. A Controller should reject the values of log_min_messages and log_destination that prevent that.
+	LogWarnings bool
 	// DiscardWAL makes PostgreSQL discard the WAL that it would archive, unless some configuration file names an archiver.
 	// After backups are disabled, archive_mode stays on until the next restart, and PostgreSQL would keep all WAL until then.
 	DiscardWAL bool

@@ -24,6 +24,7 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 			g.killServerProcesses(e.First)
 		case fencerules.FreezeSessions:
 			g.cancelFastShutdown()
+			g.commitHold.setPaused(true)
 			g.freezer = g.freezeSessions()
 		case fencerules.StopFreezing:
 			g.freezer.cancel()
@@ -144,7 +145,7 @@ func (g *guard) killServerProcesses(first bool) {
 	}
 }
 
-// serverProcesses returns the postmaster's children and the guard's, which include the postmaster and reparented
+// serverProcesses returns the postmaster's children and those of the guard's main thread, which are reparented
 // orphans. It uses the kernel's lists of children where possible: scanning all processes takes a hundred times as long,
 // which means seconds while hundreds of exiting backends compete for the CPU.
 func (g *guard) serverProcesses() []int {
@@ -179,19 +180,21 @@ func (g *guard) reapServerProcesses() {
 	}
 }
 
-// reapExitedChildren reaps the exited children of this thread, and reports whether no children remain.
+// reapExitedChildren reaps the postmaster and the orphans that have exited, and reports whether no orphans remain.
 func (g *guard) reapExitedChildren() (none bool) {
+	var status syscall.WaitStatus
+	if p := g.rules.State().Postmaster; p.Running && g.adoptedPostmaster == nil {
+		if pid, _ := syscall.Wait4(p.PID, &status, syscall.WNOHANG, nil); pid == p.PID {
+			g.onProcessExited(pid, status)
+		}
+	}
 	for {
-		var status syscall.WaitStatus
-		pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WNOTHREAD, nil)
-		switch p := g.rules.State().Postmaster; {
+		switch pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG|syscall.WNOTHREAD, nil); {
 		case errors.Is(err, syscall.EINTR):
 		case err != nil:
 			return true // ECHILD
 		case pid <= 0:
 			return false
-		case pid == p.PID && p.Running && g.adoptedPostmaster == nil:
-			g.onProcessExited(pid, status)
 		}
 	}
 }
@@ -208,6 +211,9 @@ func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
 func (g *guard) onServerGone() {
 	g.cancelFastShutdown()
 	g.closeAdoptedPostmaster()
+	g.commitHold.setPaused(false) // Its goroutines end once they may continue their backends.
+	g.commitHold = nil
+	g.state.CommitHold = guardapi.CommitHold{}
 	g.idleSince = g.clock.Now()
 	if g.cancelServerCtx != nil {
 		g.cancelServerCtx()

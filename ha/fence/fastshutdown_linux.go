@@ -34,11 +34,11 @@ func (g *guard) requestFastShutdown() {
 		g.signalPostmaster(syscall.SIGINT)
 	case g.fastShutdown == nil || g.fastShutdown.delivered.Load():
 		g.fastShutdown = &fastShutdown{sessions: newSessionFreezer()}
-		go g.fastShutdown.deliver(p.PID)
+		go g.fastShutdown.deliver(p.PID, g.commitHold)
 	}
 }
 
-func (s *fastShutdown) deliver(postmaster int) {
+func (s *fastShutdown) deliver(postmaster int, hold *commitHold) {
 	defer s.delivered.Store(true)
 	s.sessions.freezeNewSessions(postmaster)
 	s.sessions.signalUnlessCanceled(postmaster, syscall.SIGINT)
@@ -47,6 +47,7 @@ func (s *fastShutdown) deliver(postmaster int) {
 		time.Sleep(time.Millisecond)
 	}
 	s.sessions.signalFrozen(syscall.SIGTERM)
+	hold.beginShutdown()
 	s.sessions.signalFrozen(syscall.SIGCONT)
 }
 

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -38,6 +39,11 @@ const (
 // first in main, because everything before it also runs in the guard.
 func Main() {
 	guardapi.MainCalled.Store(true)
+	if postmaster, err := strconv.Atoi(os.Getenv(deputyEnv)); err == nil {
+		osproc.RestoreName()
+		runDeputy(postmaster)
+		os.Exit(0)
+	}
 	dir := os.Getenv(guardapi.DirEnv)
 	if dir == "" {
 		return
@@ -65,9 +71,8 @@ func lockMainThread() error {
 	return syscall.Exec("/proc/self/exe", os.Args, os.Environ())
 }
 
-// guard is the state of the guard process. One goroutine owns it, and stays on the main thread because PDEATHSIG is
-// tied to the thread that created the child. Other goroutines read the socket or do file I/O, and send their results to
-// it.
+// guard is the state of the guard process. One goroutine owns it, and stays on the main thread, whose children
+// it reaps. Other goroutines read the socket or do file I/O, and send their results to it.
 //
 // The main goroutine never blocks on disk I/O while a primary runs, because a hung disk must not delay fencing
 // (invariant I21). It opens what it needs beforehand.
@@ -90,6 +95,7 @@ type guard struct {
 	watchdog             *watchdog
 	freezer              *sessionFreezer    // non-nil while sessions are being frozen
 	fastShutdown         *fastShutdown      // the latest request to the running server; nil if there is none
+	commitHold           *commitHold        // nil unless the running server was started with one
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
 	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child
 	releaseDeathWatch    context.CancelFunc // see reconcileDeathWatchPipe; nil unless the pipe is to be held

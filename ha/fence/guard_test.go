@@ -84,7 +84,7 @@ func agent(dir string) {
 	select {}
 }
 
-func connectOrSpawnGuard(t *testing.T, dir string) *guardclient.Guard {
+func connectOrSpawnGuard(t testing.TB, dir string) *guardclient.Guard {
 	t.Helper()
 	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func connectOrSpawnGuard(t *testing.T, dir string) *guardclient.Guard {
 	return g
 }
 
-func ctx(t *testing.T) context.Context {
+func ctx(t testing.TB) context.Context {
 	c, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	t.Cleanup(cancel)
 	return c

@@ -32,7 +32,7 @@ import (
 
 // database is a data directory with its server settings.
 type database struct {
-	t         *testing.T
+	t         testing.TB
 	bin, data string
 	port      int
 	settings  []string
@@ -40,8 +40,12 @@ type database struct {
 
 // newDatabase initializes a cluster of the oldest tested version, with standby.signal.
 func newDatabase(t *testing.T, settings ...string) *database {
+	return newDatabaseOf(t, "15", settings...)
+}
+
+func newDatabaseOf(t testing.TB, version string, settings ...string) *database {
 	t.Helper()
-	d := &database{t: t, bin: postgrestest.BinDir(t, "15"), data: filepath.Join(t.TempDir(), "data"),
+	d := &database{t: t, bin: postgrestest.BinDir(t, version), data: filepath.Join(t.TempDir(), "data"),
 		port: postgrestest.FreePort(t), settings: settings}
 	out, err := exec.Command(filepath.Join(d.bin, "initdb"), "-D", d.data, "-A", "trust", "-U", "postgres",
 		"--no-sync").CombinedOutput()
@@ -126,7 +130,7 @@ const (
 )
 
 // openFor opens a guard for a data directory, and an epoch whose deadline is d from now.
-func openFor(t *testing.T, data string, o fence.Options, d time.Duration) (g *guardclient.Guard, dir string,
+func openFor(t testing.TB, data string, o fence.Options, d time.Duration) (g *guardclient.Guard, dir string,
 	deadline time.Duration) {
 	t.Helper()
 	dir = t.TempDir()

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 
 	"github.com/pgregent/pgregent/internal/pg/startblock"
@@ -19,15 +20,17 @@ func (g *guard) startServer(req guardapi.StartRequest) (int, error) {
 	if g.rules.HasLiveProcesses() {
 		return 0, guardapi.ErrRunning
 	}
-	pid, err := g.startPostmaster(req)
+	ctx, cancel := context.WithCancel(context.Background())
+	pid, err := g.startPostmaster(ctx, req)
 	if err != nil {
+		cancel()
 		if req.Primary { // standby.signal was removed for this start
 			err = errors.Join(err, writeStandbySignal(req.Dir))
 		}
 		return 0, err
 	}
 	g.dataDir = req.Dir
-	g.serverCtx, g.cancelServerCtx = context.WithCancel(context.Background())
+	g.serverCtx, g.cancelServerCtx = ctx, cancel
 	g.applyEffects(g.rules.PostmasterStarted(pid, req.Primary, req.Epoch))
 	if !req.Primary {
 		g.watchForPromotion()
@@ -38,7 +41,7 @@ func (g *guard) startServer(req guardapi.StartRequest) (int, error) {
 	return pid, nil
 }
 
-func (g *guard) startPostmaster(req guardapi.StartRequest) (int, error) {
+func (g *guard) startPostmaster(ctx context.Context, req guardapi.StartRequest) (int, error) {
 	if err := g.rules.CheckStart(); err != nil {
 		return 0, err
 	}
@@ -63,7 +66,7 @@ func (g *guard) startPostmaster(req guardapi.StartRequest) (int, error) {
 			return 0, err
 		}
 	}
-	pid, err := g.forkPostmaster(req)
+	pid, err := g.forkFromOwnThread(ctx, req)
 	if err != nil {
 		return 0, fmt.Errorf("start the postmaster %s: %w", req.Path, err)
 	}
@@ -83,6 +86,34 @@ func (g *guard) prepareFencingMechanisms() {
 		a, err := newClientFirewall(port)
 		g.admission, g.problems.admission = a, errorText(err)
 	}
+}
+
+// forkFromOwnThread calls forkPostmaster on a new thread, because a seccomp filter cannot be removed from the thread that has
+// passed it on. The thread lasts until ctx is done: the postmaster gets its parent-death signal when that thread exits.
+func (g *guard) forkFromOwnThread(ctx context.Context, req guardapi.StartRequest) (pid int, err error) {
+	var listener *os.File
+	var holdErr error
+	forked := make(chan struct{})
+	go func() {
+		runtime.LockOSThread()
+		dropAmbientCapabilities()
+		if req.CommitHold {
+			listener, holdErr = interceptLogWrites()
+		}
+		pid, err = g.forkPostmaster(req)
+		close(forked)
+		<-ctx.Done()
+	}()
+	<-forked
+	if err != nil {
+		_ = listener.Close()
+		return 0, err
+	}
+	g.state.CommitHold = guardapi.CommitHold{Requested: req.CommitHold, Problem: errorText(holdErr)}
+	if listener != nil {
+		g.startCommitHold(ctx, listener, pid)
+	}
+	return pid, nil
 }
 
 // forkPostmaster creates the postmaster, which inherits only its log and the data directory. It receives SIGQUIT when the

@@ -92,6 +92,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.ReplaceForSource(component.SourceCallbacks, n.publisher.callbackProblems())
 	n.config.ReportWarnings()
 	n.problems.Set(problemcode.FenceDegraded, n.guard.UnfencedReason(), fencing.DegradedRemedy)
+	n.guard.ReportCommitHold(n.config.CommitHold && n.config.SynchronousMode != "" && s.Responding)
 	n.problems.Set(problemcode.LogBlocked, describeBlockedLogHandler(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant()

@@ -44,12 +44,6 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 			m, _ := l.node.Report().Cluster.Member(l.name)
 			return !m.AsyncCommit && !l.reports(problemcode.SynchronousCommitOff, "is off")
 		})
-
-		require.NotContains(t, l.node.Report().Counters, "commit_waits_cancelled_total")
-		l.fake.UpdateState(func(s *fakepg.FakeState) { s.CancelledWaits = 3 })
-		b.until("cancelled waits are counted", 10*time.Second, func() bool {
-			return l.node.Report().Counters["commit_waits_cancelled_total"] == 3
-		})
 	})
 }
 

@@ -15,8 +15,6 @@ import (
 func counterMetrics() []Metric {
 	all := []Metric{
 		counter("action_failures_total", "Number of HA actions that failed."),
-		counter("commit_waits_cancelled_total", "Number of commits acknowledged after the client canceled the wait for "+
-			"synchronous standbys. Counted from PostgreSQL's log, which must be in English."),
 		counter("failsafe_rounds_failed_total", "Number of failsafe rounds that did not obtain enough grants."),
 		counter("failsafe_rounds_total", "Number of rounds in which the leader requested failsafe grants."),
 		counter("leader_disconnects_total", "Number of times this replica stopped streaming from an unreachable leader "+

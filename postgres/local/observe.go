@@ -109,7 +109,6 @@ func (s *Server) addTrackedState(st postgres.Status) postgres.Status {
 		}
 	}
 	s.certificates.FillStatus(&st, time.Now())
-	st.CancelledWaits = s.serverLog.CancelledSyncWaits()
 	st.Features = s.features.FeatureStatus()
 	return st
 }
@@ -237,6 +236,7 @@ func (l *sqlObserver) observeStatus(ctx context.Context, s *Server, st *postgres
 		s.features.Monitor.Poll(l.lifetimeCtx, *st, row.ActiveSubscriptions)
 	}
 	problems := append(row.durabilityProblems(), l.writeBlockingProblems(ctx, s, row)...)
+	problems = append(problems, s.loggingProblems(row)...)
 	if s.cfg.Now()-l.connectedAt > pgclient.SessionRetryInterval && l.hasStaleSyncExemption(ctx, row) {
 		l.closeConnections()
 	}

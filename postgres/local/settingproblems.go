@@ -10,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -84,6 +85,20 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 		})
 	}
 	return found
+}
+
+// loggingProblems reports the log settings in effect that defeat the commit hold. Configure rejects them, but does not see those
+// in files that the operator maintains.
+func (s *Server) loggingProblems(row statusRow) []problem.Problem {
+	why := pgconf.WhyWarningsAreNotLogged(row.LogMinMessages, row.LogDestination)
+	if conf := s.conf.LastApplied(); why == "" || conf == nil || !conf.Settings().LogWarnings {
+		return nil
+	}
+	return []problem.Problem{{
+		Code:   problemcode.CommitHoldDefeated,
+		Cause:  why + "; a commit whose wait for a standby is canceled is reported as successful, and a failover can lose it",
+		Remedy: "correct the parameter with `pgregent edit-config -p`, and remove any value from ALTER SYSTEM",
+	}}
 }
 
 func turnOnRemedy(parameter string) string {

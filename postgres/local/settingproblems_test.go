@@ -4,7 +4,6 @@ package local
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 
 	"github.com/pgregent/pgregent/internal/wire/problemcode"
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -82,36 +80,31 @@ func TestManyExemptionsAreNotAllNamed(t *testing.T) {
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
 
-// TestCancelledWaitsAreCounted checks that cancelled synchronous replication waits are counted with every log
-// destination (hazard B3).
-func TestCancelledWaitsAreCounted(t *testing.T) {
-	for _, collector := range []string{"off", "on"} {
-		r := newRig(t, postgrestest.NewestVersion(), nil)
-		r.must(r.Initdb(t.Context(), nil))
-		settings := with(r.settings(), "logging_collector", collector)
-		settings.Parameters["log_destination"] = "csvlog,stderr"
-		r.start(postgres.RolePrimary, settings, postgres.Upstream{})
-		_, err := r.SetSyncStandbys(t.Context(), "nobody")
+// TestLogSettingsThatDefeatTheCommitHold checks that such settings are rejected, and reported if they are in effect anyway
+// (hazard B3).
+func TestLogSettingsThatDefeatTheCommitHold(t *testing.T) {
+	r := newRig(t, postgrestest.NewestVersion(), nil)
+	r.must(r.Initdb(t.Context(), nil))
+	settings := r.settings()
+	settings.LogWarnings = true
+	r.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	for name, value := range map[string]string{"log_min_messages": "Error", "log_destination": "syslog"} {
+		done, err := r.Configure(t.Context(), with(settings, name, value), postgres.RolePrimary, postgres.Upstream{})
 		r.must(err)
-		require.Zero(t, r.Observe(t.Context()).CancelledWaits)
-		for n := range uint64(2) {
-			conn, err := r.client.ConnectLocal(t.Context(), map[string]string{"synchronous_commit": "on"})
-			r.must(err)
-			done := make(chan error, 1)
-			go func() {
-				_, err := pgsql.QueryText(t.Context(), conn, emitMessageSQL)
-				done <- err
-			}()
-			require.Eventually(t, func() bool {
-				return r.sql("SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1"
-			}, 5*time.Second, 10*time.Millisecond)
-			require.NoError(t, <-done, "the commit must look like any other")
-			pgsql.Close(conn)
-			require.Eventually(t, func() bool { return r.Observe(t.Context()).CancelledWaits == n+1 }, time.Minute,
-				20*time.Millisecond)
-		}
-		r.proc.Stop(syscall.SIGINT)
+		require.Len(t, done.Rejected, 1)
+		require.Contains(t, done.Rejected[0].Setting, name)
 	}
+	done, err := r.Configure(t.Context(), with(settings, "log_destination", "syslog, csvlog"), postgres.RolePrimary, postgres.Upstream{})
+	r.must(err)
+	require.Empty(t, done.Rejected)
+
+	isReported := func() bool {
+		return problem.Find(r.Observe(t.Context()).Problems, problemcode.CommitHoldDefeated).Code != ""
+	}
+	require.False(t, isReported())
+	r.sql("ALTER SYSTEM SET log_min_messages = fatal")
+	r.sql("SELECT pg_reload_conf()")
+	require.Eventually(t, isReported, time.Minute, 20*time.Millisecond)
 }
 
 // TestWriteBlockersFollowAlterSystem checks that ALTER SYSTEM with pg_reload_conf, which bypasses the agent, raises and

@@ -47,6 +47,7 @@ const statusSQL = `SELECT json_build_object(
 		pg_size_bytes(current_setting('wal_segment_size')) END,
 	'read_only', current_setting('default_transaction_read_only')::bool,
 	'fsync', current_setting('fsync'), 'full_page_writes', current_setting('full_page_writes'),
+	'log_min_messages', current_setting('log_min_messages'), 'log_destination', current_setting('log_destination'),
 	'exempt', CASE WHEN NOT r.rec AND current_setting('synchronous_standby_names') <> '' THEN (SELECT json_agg(json_build_object(
 		'Role', CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END,
 		'Database', (SELECT datname FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole) FROM pg_db_role_setting
@@ -92,6 +93,8 @@ type statusRow struct {
 
 	Fsync          string                `json:"fsync"`
 	FullPageWrites string                `json:"full_page_writes"`
+	LogMinMessages string                `json:"log_min_messages"`
+	LogDestination string                `json:"log_destination"`
 	Exempt         []syncCommitExemption `json:"exempt"` // set only on a primary with synchronous standbys
 }
 

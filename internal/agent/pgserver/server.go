@@ -320,9 +320,6 @@ func (s *Server) Run(ctx context.Context) {
 		s.reportRecoveryProgress(seen)
 		s.Env.Problems.ReplaceForSource(component.SourcePostgres, s.problemsNotCausedByLeader(seen))
 		s.postgres.trackCertificateChanges(seen.CertificateChanges)
-		if n := seen.CancelledWaits; n > 0 {
-			s.Counters["commit_waits_cancelled_total"] = float64(n)
-		}
 		changed := differenceAffectsDecision(l.lastStatus, seen) ||
 			// Commits may be waiting for a standby.
 			s.config.SynchronousMode != "" && countStreamingStandbys(l.lastStatus) != countStreamingStandbys(seen)

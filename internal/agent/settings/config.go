@@ -142,6 +142,7 @@ func (c *Config) RawDynamic() map[string]any { return c.rawDynamic }
 func (c *Config) applyDynamic(d dynconfig.Dynamic) {
 	c.Dynamic, c.Settings = d, c.overlay.Merge(c.options.Local, d)
 	c.Settings.Slots = c.slotSettings
+	c.Settings.LogWarnings = d.CommitHold
 	c.reportUnsupported()
 	c.disableUnsupported()
 }

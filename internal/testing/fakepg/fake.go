@@ -65,7 +65,6 @@ type FakeState struct {
 	ReplayLag        wal.LSN       // subtracted from the reported replay position
 	ReceiverStalled  bool          // the WAL receiver stays connected, but receives nothing
 	ApplyDelay       time.Duration // only reported
-	CancelledWaits   uint64
 	SyncStandbyNames string
 	SyncCommit       string // empty: as the settings have it
 

@@ -46,7 +46,6 @@ func (f *Fake) Observe(ctx context.Context) postgres.Status {
 	if st.Responding && st.Role == postgres.RolePrimary {
 		st.Walsenders = f.walsenders()
 	}
-	st.CancelledWaits = f.State().CancelledWaits
 	return st
 }
 

@@ -11,6 +11,8 @@ type StartRequest struct {
 	// deadline must not have passed.
 	Primary bool   `json:"primary"`
 	Epoch   uint64 `json:"epoch"`
+	// CommitHold keeps a commit waiting for its standbys after the wait was canceled. The server then runs with no_new_privs.
+	CommitHold bool `json:"commit_hold,omitempty"`
 }
 
 // The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard

@@ -29,6 +29,15 @@ type State struct {
 	Guarantee string `json:"guarantee,omitempty"`
 	// Problem explains why a requested mechanism is not active.
 	Problem string `json:"problem,omitempty"`
+
+	CommitHold CommitHold `json:"commit_hold,omitzero"`
+}
+
+// CommitHold is the state of StartRequest.CommitHold for the running server.
+type CommitHold struct {
+	Requested bool   `json:"requested,omitempty"`
+	Active    bool   `json:"active,omitempty"`
+	Problem   string `json:"problem,omitempty"` // why it is not active; empty until the server has written to its log
 }
 
 // Mechanism is a fencing mechanism.

@@ -11,6 +11,15 @@ var (
 	// Remedy: Wait if the member has just restarted or `ttl` was lowered. Otherwise, restrict access to the REST API.
 	UnexpectedFailsafeGrant = define("unexpected_failsafe_grant", warning)
 
+	// `commit_hold` is on, but this member's server runs without it. If a client cancels a commit's wait for a standby, PostgreSQL
+	// reports success, and a failover can lose the commit.
+	// Remedy: Follow the remedy in the message, which is usually a restart.
+	CommitHoldInactive = define("commit_hold_inactive", warning)
+
+	// `log_min_messages` or `log_destination` keeps warnings from the server's standard error, where `commit_hold` acts on them.
+	// Remedy: Set `log_min_messages` to `warning`, and add `stderr` to `log_destination`.
+	CommitHoldDefeated = define("commit_hold_defeated", warning)
+
 	// WAL replay or a recovery command hangs during a promotion.
 	// Remedy: Check the PostgreSQL log, `restore_command` and `recovery_end_command`.
 	PromotionStalled = define("promotion_stalled", warning)

@@ -17,9 +17,9 @@ import (
 // without which a commit is neither flushed nor replicated synchronously. Logical decoding shows no change.
 const lockRowSQL = `1 FROM pg_am WHERE amname = 'heap' FOR KEY SHARE`
 
-// commitSQL commits inside a DO block, because statement_timeout does not apply to an ordinary commit. The server thus
-// ends the wait for a standby by itself, even if the agent has exited. The block raises synchronous_commit to on,
-// because a weaker value may apply only to the superuser while applications do wait.
+// commitSQL commits inside a DO block, because statement_timeout does not apply to an ordinary commit. Unless the guard holds the
+// commit, the server thus ends the wait for a standby by itself, even if the agent has exited. The block raises
+// synchronous_commit to on, because a weaker value may apply only to the superuser while applications do wait.
 const commitSQL = `DO $$BEGIN
 	IF current_setting('synchronous_commit') IN ('off', 'local') THEN SET LOCAL synchronous_commit = on; END IF;
 	PERFORM ` + lockRowSQL + `;
@@ -27,8 +27,8 @@ const commitSQL = `DO $$BEGIN
 END$$`
 
 func (p prober) probeCommit(ctx context.Context, c catalogFacts) feature.ProbeResult {
-	remedy := "correct what the error names; after a timeout, check the disk of pg_wal and the waits in pg_stat_activity"
-	if c.Committing { // A hung disk ignores statement_timeout, so each probe would use up another connection.
+	remedy := "correct what the error names; after a timeout, check the synchronous standbys in pg_stat_replication, and the disk of pg_wal"
+	if c.Committing { // A hung disk and a held commit ignore statement_timeout, so each probe would use up another connection.
 		return newResult(feature.ProbeCommit, "", errors.New("the commit of an earlier check is still waiting"), remedy)
 	}
 	t := p.client.ProbeTarget(c.Current)
@@ -45,7 +45,11 @@ func (p prober) probeCommit(ctx context.Context, c catalogFacts) feature.ProbeRe
 	conn, err := p.connect(ctx, t)
 	connected := err == nil
 	if connected {
-		err = pgsql.Exec(ctx, conn, commitSQL)
+		waiting, cancel := context.WithTimeout(ctx, p.timeout*5/4)
+		if err = pgsql.Exec(waiting, conn, commitSQL); err != nil && waiting.Err() != nil {
+			err = errors.New("the commit timed out")
+		}
+		cancel()
 		pgsql.Close(conn)
 	}
 	hasOtherRelease := pgclient.IsLibraryOfOtherRelease(err)

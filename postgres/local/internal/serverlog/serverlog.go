@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
@@ -38,7 +37,6 @@ type Log struct {
 	startOffsets map[string]int64
 	// scannedOffsets holds the offsets up to which each file has been scanned.
 	scannedOffsets   map[string]int64
-	cancelledWaits   atomic.Uint64
 	checksumFailedAt time.Time
 }
 
@@ -46,9 +44,6 @@ type Log struct {
 func New(path, dataDir string) *Log {
 	return &Log{path: path, dataDir: dataDir}
 }
-
-// CancelledSyncWaits returns the number of cancelled waits for synchronous standbys that ScanAndRotate has counted.
-func (l *Log) CancelledSyncWaits() uint64 { return l.cancelledWaits.Load() }
 
 // MarkServerStart marks the start of a new server's output. It ignores errors, which must not prevent the start.
 func (l *Log) MarkServerStart(role postgres.Role) {
@@ -81,10 +76,6 @@ func (l *Log) ScanAndRotate() {
 	l.rotate(MaxSize)
 }
 
-// waitCancelledMessage is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous
-// standbys. The client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
-const waitCancelledMessage = "canceling wait for synchronous replication due to user request"
-
 // backupChecksumMessage begins the warning about a damaged page that a base backup has read. pg_stat_database counts such pages
 // only if a file has several.
 const backupChecksumMessage = "checksum verification failed in file"
@@ -113,7 +104,6 @@ func (l *Log) scanNewOutput() {
 			from = 0
 		}
 		l.scannedOffsets[file] = readLines(file, from, func(lines []byte) {
-			l.cancelledWaits.Add(uint64(bytes.Count(lines, []byte(waitCancelledMessage))))
 			if bytes.Contains(lines, []byte(backupChecksumMessage)) {
 				l.checksumFailedAt = time.Now()
 			}

@@ -40,12 +40,14 @@ type dryRun struct {
 	name    string // distinguishes the files of concurrent dry runs
 	dir     string
 	timeout time.Duration // for one invocation
+
+	logWarnings bool // see postgres.Settings.LogWarnings
 }
 
 // newDryRun creates the scratch directory. close removes it.
 func (m *Manager) newDryRun(c *configureCall, name string) (*dryRun, error) {
 	r := &dryRun{m: m, role: c.role, paths: c.paths, name: name, dir: filepath.Join(m.dir.StateDir, name),
-		timeout: m.DryRunTimeout}
+		timeout: m.DryRunTimeout, logWarnings: c.settings.LogWarnings}
 	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
 		if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o700); err != nil {
@@ -104,6 +106,10 @@ func (r *dryRun) accessFilePath(name string) string {
 // run tests a configuration. It is a configCheck.
 func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err error) {
 	if why := checkReplicationTimeouts(p); why != "" {
+		return why, nil
+	}
+	destination := cmp.Or(p.effectiveValue("log_destination"), "stderr")
+	if why := pgconf.WhyWarningsAreNotLogged(p.effectiveValue("log_min_messages"), destination); why != "" && r.logWarnings {
 		return why, nil
 	}
 	parameters, err := r.writeFilesAndBuildParameters(p)
