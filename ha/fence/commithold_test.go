@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
@@ -180,15 +181,12 @@ func TestHeldCommitAtTheEndOfTheServer(t *testing.T) {
 			require.NoError(t, syscall.Kill(guard, syscall.SIGKILL))
 		},
 		"FrozenGuard": func(t *testing.T, p *isolatedPrimary, guard int, waiting session) {
-			deputy, postmaster := awaitDeputy(t, guard), state(t, p.guard).Postmaster.PID
+			deputy := awaitDeputy(t, guard)
 			require.NoError(t, syscall.Kill(guard, syscall.SIGSTOP))
+			require.NoError(t, unix.Waitid(unix.P_PID, guard, nil, unix.WSTOPPED|unix.WNOWAIT, nil)) // for all its threads
 			require.NoError(t, syscall.Kill(waiting.pid, syscall.SIGINT))
 			p.awaitWaitEvent(waiting, "")
-			// A postmaster that is slow to pass SIGQUIT on leaves the backend time to respond.
-			require.NoError(t, syscall.Kill(postmaster, syscall.SIGSTOP))
 			require.NoError(t, syscall.Kill(guard, syscall.SIGKILL))
-			require.Eventually(t, func() bool { return len(waiting.result) > 0 }, time.Minute, time.Millisecond)
-			require.NoError(t, syscall.Kill(postmaster, syscall.SIGCONT))
 			require.Eventually(t, func() bool { return !fence.Alive(deputy) }, time.Minute, 5*time.Millisecond)
 		},
 	} {

@@ -50,6 +50,9 @@ func superviseDeputy(ctx context.Context, listener *os.File, postmaster int) {
 // deputy allows the postmaster's writes, and kills any other process that logs.
 func runDeputy(postmaster int) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
+	// If the guard had received a write of the postmaster and not allowed it yet, this makes the postmaster repeat it.
+	_ = syscall.Kill(postmaster, syscall.SIGSTOP)
+	_ = syscall.Kill(postmaster, syscall.SIGCONT)
 	listener := os.NewFile(3, "seccomp listener")
 	receiveLogWrites(listener, func(w logWrite) {
 		if int(w.pid) == postmaster {
