@@ -255,6 +255,9 @@ type Command struct {
 	Log  string // file that standard output and error are appended to; empty: inherited from the guard
 	// Primary reports that standby.signal may still exist, and must be removed just before the start. The guard does that.
 	Primary bool
+	// AgentRole is the role with which the Controller connects. Its sessions from this machine keep running while the guard has
+	// suspended those of clients.
+	AgentRole string
 }
 
 // Upstream is the server that a replica streams from.

@@ -7,8 +7,8 @@
 // that connect in between are delayed by a fraction of a second instead of a one-second TCP retransmission.
 //
 // Callbacks run asynchronously and stop with the node. If the agent is dead or late, the guard removes the address when
-// PostgreSQL stops being a primary and when the lease deadline passes, which is before another member can become the
-// leader.
+// PostgreSQL stops being a primary, when the lease deadline passes, and while the standbys could replace the leader early. The address is
+// thus gone before another member can become the leader.
 //
 // The kernel is the fallback if the guard is killed too: each lease renewal gives the address a lifetime that expires
 // with the lease. An idle host may remove the address minutes late (test/upstream/address-outlives-its-lifetime.sh). While

@@ -24,18 +24,20 @@ type addressRemoval struct {
 // primary has them too.
 const addressHandoverTimeout = 2 * time.Second
 
-// removeVirtualIPsUnlessPrimary removes the primary's addresses once this host no longer runs a primary.
+// removeVirtualIPsUnlessPrimary removes the primary's addresses once this host no longer runs a primary, or while its read lease has
+// lapsed.
 func (g *guard) removeVirtualIPsUnlessPrimary() {
 	a := &g.addressRemoval
 	a.agentKeepsUntil = 0
 	if len(g.options.Addresses) == 0 {
 		return
 	}
-	if g.rules.HasLiveProcesses() && g.rules.State().Postmaster.Primary {
+	isLapsed := g.rules.State().ReadLease.Lapsed
+	if g.rules.HasLiveProcesses() && g.rules.State().Postmaster.Primary && !isLapsed {
 		a.checkedSinceLastAdd = false
 		return
 	}
-	if until := g.virtualIPRemovalDeadline(); g.clock.Now() < until {
+	if until := g.virtualIPRemovalDeadline(); g.clock.Now() < until && !isLapsed {
 		a.agentKeepsUntil, a.checkedSinceLastAdd = until, false
 		return
 	}
@@ -48,7 +50,11 @@ func (g *guard) removeVirtualIPsUnlessPrimary() {
 		var err error
 		// A primary that was started manually, or left by a paused Patroni, keeps the addresses until an agent adopts
 		// it.
-		if _, foreign := FindPostmaster(dir); busy || !foreign {
+		isForeign := false
+		if !busy {
+			_, isForeign = FindPostmaster(dir)
+		}
+		if !isForeign {
 			err = removeAddresses(all)
 		}
 		g.completions <- func() {

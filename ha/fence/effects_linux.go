@@ -53,6 +53,8 @@ func (g *guard) applyEffects(effects []fencerules.Effect) {
 			w.conn.sendReply(guardapi.Reply{ID: w.requestID, Proof: e.Proof})
 		case fencerules.ReleaseLease:
 			g.startReleaseProgram(e)
+		case fencerules.RequestPromises:
+			g.requestPromises(e)
 		case fencerules.PushEvent:
 			g.pushEvent(e.Event)
 		}
@@ -77,6 +79,9 @@ func (g *guard) armTimers() {
 	if until := g.addressRemoval.agentKeepsUntil; until > 0 && (!ok || until < at) {
 		at, ok = until, true
 	}
+	if check, isDue := g.rules.NextReadLeaseCheckAt(); isDue && !unguarded && (!ok || check < at) {
+		at, ok = check, true
+	}
 	if ok {
 		g.timer = g.clock.Timer(max(at-now, 0))
 	}
@@ -86,7 +91,12 @@ func (g *guard) armTimers() {
 // runDueStep performs the fencing step that is due.
 func (g *guard) runDueStep() {
 	now := g.clock.Now()
-	g.applyEffects(g.rules.Step(now, g.reportFreezeAndCountChildren(now)))
+	if !unguarded || g.rules.IsFencing() {
+		g.applyEffects(g.rules.Step(now, g.reportFreezeAndCountChildren(now)))
+	}
+	if !unguarded {
+		g.applyEffects(g.rules.CheckReadLease(now))
+	}
 }
 
 // reportFreezeAndCountChildren tells the state machine whether all sessions have been sent SIGSTOP. It returns the
@@ -209,6 +219,8 @@ func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
 
 // onServerGone releases the resources of a server whose processes have all exited.
 func (g *guard) onServerGone() {
+	g.suspension.cancel()
+	g.suspension = nil
 	g.cancelFastShutdown()
 	g.closeAdoptedPostmaster()
 	g.commitHold.setPaused(false) // Its goroutines end once they may continue their backends.

@@ -34,17 +34,20 @@ func (g *guard) requestFastShutdown() {
 		g.signalPostmaster(syscall.SIGINT)
 	case g.fastShutdown == nil || g.fastShutdown.delivered.Load():
 		g.fastShutdown = &fastShutdown{sessions: newSessionFreezer()}
-		go g.fastShutdown.deliver(p.PID, g.commitHold)
+		go g.fastShutdown.deliver(p.PID, g.suspension, g.commitHold)
 	}
 }
 
-func (s *fastShutdown) deliver(postmaster int, hold *commitHold) {
+func (s *fastShutdown) deliver(postmaster int, suspended *suspension, hold *commitHold) {
 	defer s.delivered.Store(true)
 	s.sessions.freezeNewSessions(postmaster)
 	s.sessions.signalUnlessCanceled(postmaster, syscall.SIGINT)
 	// The signal wakes the postmaster, which does not sleep again until it has passed the request on.
 	for began := time.Now(); isAwake(postmaster) && time.Since(began) < maxSessionSuspension; {
 		time.Sleep(time.Millisecond)
+	}
+	for pid := range suspended.cancel() { // They include those that have logged in since the scan above.
+		s.sessions.freezeProcess(pid)
 	}
 	s.sessions.signalFrozen(syscall.SIGTERM)
 	hold.beginShutdown()

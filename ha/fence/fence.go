@@ -12,6 +12,8 @@
 //     closed epoch never reopens.
 //   - It keeps standby.signal in the data directory, so that a manually started server is read-only. While a start
 //     as a primary or a promotion needs that file to be absent, a manual start fails if the controller is postgres/local.
+//   - It holds a commit whose wait for a standby was canceled, until a standby has it (the setting commit_hold).
+//   - It suspends the primary's sessions, and removes its addresses, before the synchronous standbys may replace it.
 //   - It shortens the deadline when the wall clock jumps forward, because the machine may have been paused.
 //   - If the agent is killed and does not return, it shuts the primary down gracefully, closes the epoch and starts a
 //     program that releases the lease (Options.AwaitAgent).

@@ -14,6 +14,8 @@ const freezeScanInterval = 10 * time.Millisecond
 
 // sessionFreezer tracks the sessions that were sent SIGSTOP and can no longer respond to clients.
 type sessionFreezer struct {
+	spare func(title string) bool // selects sessions that keep running; optional
+
 	mu                    sync.Mutex
 	frozenPIDs            map[int]bool
 	initialSessionsFrozen bool // all sessions that existed at the start are stopped
@@ -42,14 +44,22 @@ func (g *guard) freezeSessions() *sessionFreezer {
 
 func newSessionFreezer() *sessionFreezer { return &sessionFreezer{frozenPIDs: map[int]bool{}} }
 
-// freezeNewSessions sends SIGSTOP to the client backends that have not had it. Only one goroutine may call it and
-// signalFrozen.
+// freezeNewSessions sends SIGSTOP to the client backends that have not had it.
 func (f *sessionFreezer) freezeNewSessions(postmaster int) {
 	for _, pid := range childPIDs(postmaster) {
-		if !f.frozenPIDs[pid] && isClientBackend(pid) {
+		if f.isFrozen(pid) {
+			continue
+		}
+		if title := osproc.ReadProc(pid, "cmdline"); isClientBackend(title) && (f.spare == nil || !f.spare(title)) {
 			f.freezeProcess(pid)
 		}
 	}
+}
+
+func (f *sessionFreezer) isFrozen(pid int) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.frozenPIDs[pid]
 }
 
 func (f *sessionFreezer) freezeProcess(pid int) {
@@ -60,7 +70,7 @@ func (f *sessionFreezer) freezeProcess(pid int) {
 	}
 }
 
-// signalFrozen sends a signal to each session that was sent SIGSTOP.
+// signalFrozen sends a signal to each session that was sent SIGSTOP. No scan may be running.
 func (f *sessionFreezer) signalFrozen(sig syscall.Signal) {
 	for pid := range f.frozenPIDs {
 		f.signalUnlessCanceled(pid, sig)
@@ -103,11 +113,10 @@ func (f *sessionFreezer) cancel() map[int]bool {
 	return f.frozenPIDs
 }
 
-// isClientBackend reports whether a PostgreSQL process is a client backend. Only the titles of client backends and
+// isClientBackend reports whether a process title is that of a client backend. Only the titles of client backends and
 // walsenders contain a client address, "[local] " or "host(port) ". A process with an unreadable or different title
 // keeps running until SIGKILL.
-func isClientBackend(pid int) bool {
-	title := osproc.ReadProc(pid, "cmdline")
+func isClientBackend(title string) bool {
 	hasClientAddress := strings.Contains(title, "[local] ") || strings.Contains(title, ") ")
 	return hasClientAddress && !strings.Contains(title, "walsender ")
 }

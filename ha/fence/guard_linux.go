@@ -93,9 +93,12 @@ type guard struct {
 	cgroupSequence       int
 	admission            *clientFirewall
 	watchdog             *watchdog
-	freezer              *sessionFreezer    // non-nil while sessions are being frozen
-	fastShutdown         *fastShutdown      // the latest request to the running server; nil if there is none
-	commitHold           *commitHold        // nil unless the running server was started with one
+	freezer              *sessionFreezer // non-nil while sessions are being frozen
+	fastShutdown         *fastShutdown   // the latest request to the running server; nil if there is none
+	commitHold           *commitHold     // nil unless the running server was started with one
+	suspension           *suspension     // non-nil from a lapse of the read lease until the sessions resume or exit
+	agentRole            string          // see guardapi.StartRequest
+	promiseClient        *promiseClient
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
 	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child
 	releaseDeathWatch    context.CancelFunc // see reconcileDeathWatchPipe; nil unless the pipe is to be held
@@ -150,7 +153,7 @@ func runGuard(dir string) error {
 		return err
 	}
 	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incomingRequest, 16),
-		completions: make(chan func(), 1)}
+		completions: make(chan func(), 1), promiseClient: newPromiseClient()}
 	g.idleSince = g.clock.Now()
 	g.state = guardapi.State{Version: guardapi.ProtocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: osproc.BootID()}
 	// A full disk must not keep the member down. If this guard's ID is not saved, a later guard merely fails to
@@ -293,6 +296,7 @@ func (g *guard) loop() {
 			go runtime.GC()
 		}
 		g.reapServerProcesses()
+		g.reconcileSuspension()
 		g.removeVirtualIPsUnlessPrimary()
 		ended = g.exiting && !g.writingStandbySignal && !g.rules.HasLiveProcesses() && g.addressRemoval.isDone()
 	}
@@ -326,6 +330,7 @@ func (g *guard) currentState() *guardapi.State {
 	s.Postmaster = r.Postmaster
 	s.Orphans = r.Orphans
 	s.LastExit = r.LastExit
+	s.ReadLease = r.ReadLease
 	return &s
 }
 

@@ -52,6 +52,10 @@ func parseRequest(b []byte) (request, error) {
 		if r.Epoch == 0 {
 			return r, fmt.Errorf("%s request has no epoch", r.Op)
 		}
+	case guardapi.OpReadLease:
+		if r.ReadLease == nil {
+			return r, errors.New("read_lease request has no update")
+		}
 	case guardapi.OpState, guardapi.OpLeave, guardapi.OpShutdown:
 	default:
 		return r, fmt.Errorf("protocol version %d does not support the request %q", guardapi.ProtocolVersion, r.Op)

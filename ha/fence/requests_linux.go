@@ -13,6 +13,9 @@ import (
 // handleRequest responds to one request, or passes it to the state machine for a later response.
 func (g *guard) handleRequest(in incomingRequest) {
 	c, r := in.from, in.req
+	if s := g.rules.State(); s.Open && s.ReadLease.Lapsed { // A callback may have been adding an address when the lease lapsed.
+		g.addressRemoval.checkedSinceLastAdd = false
+	}
 	if in.disconnected {
 		_ = c.conn.Close()
 		g.addressRemoval.checkedSinceLastAdd = false // the agent may have added an address just before it disconnected
@@ -121,6 +124,8 @@ func (g *guard) executeRequest(c *agentConn, r request) (out guardapi.Reply, def
 		err = g.openEpoch(*r.Term)
 	case guardapi.OpExtend:
 		err = g.extendDeadline(*r.Term)
+	case guardapi.OpReadLease:
+		err = g.applyEffectsAndPassError(g.rules.UpdateReadLease(g.clock.Now(), *r.ReadLease))
 	case guardapi.OpPromote:
 		if err = g.applyEffectsAndPassError(g.rules.AllowPromote(g.clock.Now(), r.Epoch)); err != nil {
 			break

@@ -30,6 +30,7 @@ func (g *guard) startServer(req guardapi.StartRequest) (int, error) {
 		return 0, err
 	}
 	g.dataDir = req.Dir
+	g.agentRole = req.AgentRole
 	g.serverCtx, g.cancelServerCtx = ctx, cancel
 	g.applyEffects(g.rules.PostmasterStarted(pid, req.Primary, req.Epoch))
 	if !req.Primary {

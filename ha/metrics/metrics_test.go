@@ -45,6 +45,7 @@ func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 		for began := time.Now(); !nodeaccess.Agent(node).Report().Writable; <-time.After(50 * time.Millisecond) {
 			require.Less(t, time.Since(began), time.Minute, nodeaccess.Agent(node).Report().Detail)
 		}
+		synctest.Wait()
 		f(t, node)
 		cancel()
 		require.NoError(t, <-done)

@@ -214,6 +214,10 @@ func (g guardAdapter) Extend(ctx context.Context, t guardapi.Term) error {
 	return sched.CallErr(g.host, func() error { return g.guard.Extend(ctx, t) })
 }
 
+func (g guardAdapter) UpdateReadLease(ctx context.Context, u guardapi.ReadLeaseUpdate) error {
+	return sched.CallErr(g.host, func() error { return g.guard.UpdateReadLease(ctx, u) })
+}
+
 func (g guardAdapter) CloseEpochGracefully(ctx context.Context, epoch uint64) (guardapi.Proof, error) {
 	return sched.Call(g.host, func() (guardapi.Proof, error) { return g.guard.CloseEpochGracefully(ctx, epoch) })
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/pg/slotname"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
@@ -123,6 +124,10 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 			if err := n.stopWALReceiver(ctx); err != nil {
 				return err
 			}
+		}
+		// The holder may serve reads until then (rule R18).
+		if left := n.failsafe.Voter().Snapshot().PromisedUntil() - n.host.Now(); left > 0 && !sched.Sleep(ctx, n.host, left) {
+			return ctx.Err()
 		}
 		// The task does not wait for the loop, so that a single cycle sees both the disconnection and the end of the task.
 		n.inbox.Post(func() {

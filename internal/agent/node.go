@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/agent/prewarm"
+	"github.com/pgregent/pgregent/internal/agent/readlease"
 	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/agent/restore"
 	"github.com/pgregent/pgregent/internal/agent/sched"
@@ -77,6 +78,7 @@ type Node struct {
 	comparer      *leaderComparer
 	walTransfer   *walTransfer
 	revocation    *peers.LeaseRevoker
+	readLease     *readlease.Manager
 	lineage       *lineage.Tracker
 	rollback      *lineage.RollbackDetector
 	formerRemote  *lineage.FormerRemoteMonitor
@@ -110,6 +112,8 @@ type Node struct {
 
 	bootstrap    bootstrap
 	dataReplaced bool // an operator has restored or upgraded the local data; see detectRestoredOrUpgradedData
+
+	suspendedAt time.Duration // when the read lease last lapsed
 
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested
@@ -161,6 +165,8 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.peers = peers.NewPoller(serverEnv, n.lease, deps.Peers)
 	n.reachability = peers.NewReachabilityMonitor(env, n.store, n.server, n.peers)
 	n.revocation = peers.NewLeaseRevoker(serverEnv, n.lease, n.peers, n.report.setLeaderUnreachable)
+	n.readLease = readlease.New(serverEnv, n.guard, n.lease, deps.Peers.Post)
+	n.guard.OnReadLease = n.recordReadLease
 	n.lineage = lineage.NewTracker(env, n.server, n.guard)
 	n.rollback = lineage.NewRollbackDetector(serverEnv, n.guard, n.lease, n.peers, n.lineage)
 	n.formerRemote = lineage.NewFormerRemoteMonitor(serverEnv, n.lease, n.lineage)
@@ -260,6 +266,7 @@ func (n *Node) serve(ctx context.Context) error {
 	}
 	n.host.Go(func() { n.server.Run(runCtx) })
 	n.host.Go(func() { n.revocation.MonitorLeader(runCtx) })
+	n.host.Go(func() { n.readLease.Run(runCtx) })
 	if feature.Of(n.deps.Postgres.Capabilities()).Profile != nil {
 		n.host.Go(func() { n.comparer.run(runCtx) })
 	}

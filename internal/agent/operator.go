@@ -221,6 +221,11 @@ func (n *Node) Grant(q lease.GrantRequest) lease.VoterResponse {
 // expired (rule R13). It does not wait for the loop.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.HandleVoteRequest(q) }
 
+// Promise handles a leader's request for a promise not to replace it for the duration d (rule R18). It does not wait for the loop.
+func (n *Node) Promise(stamp lease.Stamp, d time.Duration) bool {
+	return n.failsafe.Voter().Promise(stamp, d)
+}
+
 // AcceptPatroniFailsafe handles a Patroni leader's failsafe request. It does not wait for the loop.
 func (n *Node) AcceptPatroniFailsafe(leader string) (wal.LSN, error) {
 	return n.failsafe.HandlePatroniRequest(leader)

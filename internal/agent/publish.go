@@ -36,6 +36,7 @@ type publisher struct {
 	callbacksNotified bool   // the callbacks have been notified of this server
 	notifiedRole      string // the role last sent to the callbacks
 	clonedFromRemote  bool   // this process cloned the data from a remote cluster
+	isSuspended       bool   // the read lease has lapsed
 	duplicateMember   duplicateMemberDetector
 	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
@@ -102,8 +103,13 @@ func (t *publisher) notifyReplicaStarted(role string) {
 	t.notifyCallbacks(callbacks.OnStart, role, 0)
 }
 
-// notifyLeaseDeadline notifies the callbacks of when the leadership ends unless it is renewed.
-func (t *publisher) notifyLeaseDeadline(until time.Time) { t.callbacks.NotifyLeaseRenewed(until) }
+// notifyLeaseDeadline notifies the callbacks of when the leadership ends unless it is renewed. It does not while
+// the sessions are suspended, because a callback would add the virtual IP address again.
+func (t *publisher) notifyLeaseDeadline(until time.Time) {
+	if !t.isSuspended {
+		t.callbacks.NotifyLeaseRenewed(until)
+	}
+}
 
 // notifyCurrentRole notifies the callbacks of a role that no task has reported: a server that was already running when
 // the agent started, a promotion that completed after its task gave up, or a change of the standby leader.
@@ -327,7 +333,7 @@ func (n *Node) localMember() cluster.Member {
 		AsyncCommit:          role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.PromotionCheckpointDone || !isLeader || role != cluster.RolePrimary,
 		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
-		Unreachable: n.reachability.UnreachableMembers(),
+		Unreachable: n.reachability.UnreachableMembers(), RequestsUnpin: n.revocation.RequestsUnpin,
 	}
 	m.SetProblems(n.problems.All())
 	for k, c := range s.PendingRestart {

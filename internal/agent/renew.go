@@ -42,6 +42,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 	if at, ok := n.eventLog.WritableAt(); ok {
 		n.lease.SetWritableAt(at)
 	}
+	n.readLease.BeforeRenewal(ctx)
 	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.updatedLeaseMetadata(a.Announce))
 	if err != nil {
 		return err
@@ -84,6 +85,7 @@ func (n *Node) renewLeaseWith(ctx context.Context, a policy.Renew, extend func(*
 		}
 		return err
 	}
+	n.readLease.AfterRenewal(ctx)
 	n.publisher.notifyLeaseDeadline(n.lease.EpochExpiresAt())
 	return nil
 }

@@ -96,6 +96,8 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	n.problems.Set(problemcode.LogBlocked, describeBlockedLogHandler(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.ReportUnexpectedGrant()
+	n.readLease.ReportProblem()
+	n.reportSuspension()
 	slots, archived := n.slots.PositionsToPublish()
 	problems := n.problems.All()
 	r := &api.Report{
@@ -133,6 +135,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.LongestLeaderSilence, r.LongestLeaderSilenceAt = silence.Seconds(), silenceEndedAt
 	r.Disqualified = d.Obstacle.Disqualifies()
 	r.HasForeignData = d.Finding == policy.FindingForeign
+	r.Suspended = n.publisher.isSuspended
 	r.RolledBack = policy.IsRolledBack(v)
 	r.DiskStalled = n.stateDir.Stalled()
 	r.Superseded = n.lineage.Superseded

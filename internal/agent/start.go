@@ -148,7 +148,7 @@ func (n *Node) launchPostmaster(ctx context.Context, role postgres.Role, epoch u
 	begun := n.host.Now()
 	pid, err := n.guard.Start(ctx, guardapi.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
-		Primary: role == postgres.RolePrimary, Epoch: epoch, CommitHold: n.config.CommitHold,
+		Primary: role == postgres.RolePrimary, Epoch: epoch, CommitHold: n.config.CommitHold, AgentRole: cmd.AgentRole,
 	})
 	if err != nil {
 		return classifyStartError(ctx, err)

@@ -77,6 +77,7 @@ func (n *Node) buildPolicyView() policy.View {
 	v.Lease = n.lease.View(now)
 	v.Failsafe = n.failsafe.View(now)
 	n.revocation.ApplyRevocationToView(&v, policy.Config{Dynamic: n.config.Dynamic})
+	v.Lease.PinOutdated = n.readLease.NeedsRenewal()
 	n.preferredSite.addToView(&v, policy.Config{Dynamic: n.config.Dynamic})
 	return v
 }

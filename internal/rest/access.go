@@ -81,6 +81,9 @@ func (s *settings) authorizeWrite(a *API, x *exchange, need Role) *textResponse 
 		!(s.AllowMembers && a.memberHosts.isMemberAddr(x.req.Context(), x.req.RemoteAddr, x.report)) {
 		return &textResponse{http.StatusForbidden, "Access is denied"}
 	}
+	if x.endpoint.isSigned && x.isSignedByLeader() {
+		return nil
+	}
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
 		return &textResponse{http.StatusForbidden, "client certificate required"}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/failsaferpc"
+	"github.com/pgregent/pgregent/internal/wire/promise"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -48,6 +49,8 @@ type Endpoint struct {
 	// isPeerTraffic marks the routine requests of members. They are exempt from Options.AllowMembers, which depends on the
 	// DCS, and are audited only if they are rejected or need RoleAdmin.
 	isPeerTraffic bool
+	// isSigned marks an endpoint that accepts the leader's signature in place of a login and a client certificate.
+	isSigned bool
 	// serve handles the request. It returns the response to send, or nil if it has already responded.
 	serve func(*API, *exchange) *textResponse
 }
@@ -394,6 +397,13 @@ func memberToMemberEndpoints() []Endpoint {
 		Body:        failsaferpc.Request{},
 		Result:      failsaferpc.Response{},
 		Codes:       failsafeCodes,
+	}, {
+		Method: "POST", Path: promise.Path, ID: "requestPromise", Role: RoleOperator, Extension: true, isPeerTraffic: true, isSigned: true,
+		serve:       (*API).postPromise,
+		Description: "Used by the leader to extend its read lease. Its signature can replace the login.",
+		Body:        promise.Request{},
+		Result:      promise.Response{},
+		Codes:       StatusCodeDescriptions{200: "The promise, or no signature if the member refuses."},
 	}, {
 		Method: "POST", Path: "/pgregent/vote", ID: "requestVote", Role: RoleOperator, Extension: true, isPeerTraffic: true,
 		serve:       (*API).postGrantOrVote,

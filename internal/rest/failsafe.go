@@ -24,6 +24,8 @@ type Voter interface {
 	Grant(q lease.GrantRequest) lease.VoterResponse
 	// Vote handles a vote request from a candidate for the lease.
 	Vote(q lease.VoteRequest) lease.VoterResponse
+	// Promise handles a lease holder's request for a promise not to replace it for the duration d.
+	Promise(stamp lease.Stamp, d time.Duration) bool
 	// AcceptPatroniFailsafe handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's
 	// WAL position, or 0 if that is unknown.
 	AcceptPatroniFailsafe(leader string) (wal.LSN, error)

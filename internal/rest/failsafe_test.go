@@ -13,12 +13,28 @@ import (
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/failsaferpc"
+	"github.com/pgregent/pgregent/internal/wire/promise"
 )
 
 const (
 	validGrant = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7,"nonce":"n","ttl":8}`
 	validVote  = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7}`
 )
+
+// The guard has no credentials, so the leader's signature must be enough for a promise, and nothing less.
+func TestSignatureReplacesLogin(t *testing.T) {
+	n := primaryNode()
+	n.report.Lease.Nonce = "nonce"
+	srv := httptest.NewServer(NewHandler(n, Options{Username: "admin", Password: "secret"}))
+	defer srv.Close()
+	ask := func(nonce string) error {
+		q := promise.Request{To: n.report.Name, Duration: time.Second}
+		_, err := promise.Ask(t.Context(), NewClient(ClientOptions{}).Post, srv.URL+promise.Path, nonce, q)
+		return err
+	}
+	require.NoError(t, ask("nonce"))
+	require.ErrorIs(t, ask("guess"), promise.ErrUnsupported)
+}
 
 // Grant and vote requests work over real HTTP with access control.
 func TestGrantAndVote(t *testing.T) {

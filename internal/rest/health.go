@@ -61,7 +61,8 @@ func healthCheckStatus(r *Report, path string, query url.Values, now time.Time) 
 	case has("read-only") && !has("sync", "quorum"):
 		return tagged(h.primary || h.standbyLeader || h.replica)
 	case has("health"):
-		return tagged(r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary()))
+		isSuspended := r.Suspended && r.Server.RunsAsPrimary()
+		return tagged(r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary()) && !isSuspended)
 	case !r.ClusterFresh:
 		return okOrUnavailable(false)
 	}
@@ -109,7 +110,8 @@ func evaluateHealthCheckRoles(r *Report, query url.Values, now time.Time) roleCh
 	default:
 		j.primary = isLeader && isPrimary
 	}
-	j.leader = isLeader && !r.Bootstrapping
+	j.primary = j.primary && !r.Suspended
+	j.leader = isLeader && !r.Bootstrapping && !r.Suspended
 	want := query.Get("replication_state")
 	j.replica = !isLeader && isReplica && r.State == cluster.StateRunning && !failsNewSessions(r) &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&

@@ -1,9 +1,12 @@
 package rest
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"sync"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/config/dynconfig"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/promise"
 )
 
 // A synchronous standby must notice within a fraction of a second that the leader has failed (lease rule R15). A stream
@@ -45,8 +49,7 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 		if _, err := x.w.Write(event); err != nil || c.Flush() != nil {
 			return nil
 		}
-		// All streams use the same instants, so that the process wakes up once for all of them.
-		timer.Reset(interval - now.Sub(a.startedAt)%interval)
+		timer.Reset(api.UntilNextHeartbeat(now, interval))
 		select {
 		case <-timer.C:
 		case <-x.req.Context().Done():
@@ -56,6 +59,30 @@ func (a *API) getHeartbeat(x *exchange) *textResponse {
 		}
 	}
 	return nil
+}
+
+// isSignedByLeader reports whether the body is a request for a promise from the holder of the lease. It can be read again afterwards.
+func (x *exchange) isSignedByLeader() bool {
+	body, rejection := x.readBodyUpTo(promise.MaxSize, false)
+	if rejection != nil {
+		return false
+	}
+	x.req.Body = io.NopCloser(bytes.NewReader(body))
+	var q promise.Request
+	return json.Unmarshal(body, &q) == nil && q.IsAuthentic(x.report.Name, x.report.Lease.Nonce)
+}
+
+// postPromise handles POST /promise.
+func (a *API) postPromise(x *exchange) *textResponse {
+	body, rejection := x.readBody(false)
+	if rejection != nil {
+		return rejection
+	}
+	response, err := promise.Respond(body, x.report.Name, x.report.Lease.Nonce, a.node.Promise)
+	if err != nil {
+		return badRequest("%v", err)
+	}
+	return x.writeJSON(response)
 }
 
 // parseHeartbeatInterval parses the parameter interval. The lower limit bounds the work that an anonymous client can cause.

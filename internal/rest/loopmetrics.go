@@ -19,6 +19,7 @@ func counterMetrics() []Metric {
 		counter("failsafe_rounds_total", "Number of rounds in which the leader requested failsafe grants."),
 		counter("leader_disconnects_total", "Number of times this replica stopped streaming from an unreachable leader "+
 			"to allow an early failover."),
+		counter("session_suspensions_total", "Number of times the read lease lapsed, so that the guard suspended the clients' sessions."),
 		counter("lease_acquisitions_total", "Number of times this member acquired the lease."),
 		counter("loop_seconds_total", "Total time spent in HA cycles."),
 		counter("loop_cycles_total", "Number of HA cycles."),

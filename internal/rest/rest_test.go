@@ -180,6 +180,8 @@ func (n *fakeNode) Reload(context.Context) ([]string, error) {
 	return n.reloadMessages, n.failWith
 }
 
+func (n *fakeNode) Promise(lease.Stamp, time.Duration) bool { return true }
+
 func (n *fakeNode) Grant(q lease.GrantRequest) lease.VoterResponse {
 	n.grants = append(n.grants, q)
 	return n.voterResponse

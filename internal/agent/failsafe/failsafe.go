@@ -152,9 +152,9 @@ func (f *Mode) UpdateFromDCS() {
 	if inEffect {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
-		f.forgetStampAheadOfRecord(r)
 		f.recordLeaderForGrantAudit()
 	}
+	f.forgetStampAheadOfRecord(r)
 	v.failsafeEnabled.Store(inEffect)
 	v.patroniLeaderTTL.Store(int64(f.config.TTL))
 	if ok {

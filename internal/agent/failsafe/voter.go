@@ -164,6 +164,16 @@ func (v *Voter) HandleGrantRequest(q lease.GrantRequest) lease.VoterResponse {
 	})
 }
 
+// Promise calls lease.Voter.Promise. Unlike a grant, a promise is also given without failsafe mode.
+func (v *Voter) Promise(stamp lease.Stamp, d time.Duration) bool {
+	if v == nil {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.voter.Promise(v.host.Now(), stamp, d)
+}
+
 var errMayBeReplacement = errors.New("this member has neither failsafe voter state nor data of its own, and must be added " +
 	"to the failsafe member list again")
 

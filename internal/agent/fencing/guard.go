@@ -31,6 +31,9 @@ type Guard struct {
 	generation int
 	guardapi.State
 	Err error
+
+	// OnReadLease is called with ReadLease.Lapsed as soon as that is known, also during an HA cycle. Set it before Connect.
+	OnReadLease func(lapsed bool)
 }
 
 // New returns a Guard that is not connected until Connect is called.
@@ -40,6 +43,7 @@ func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine,
 		writeTracker:  writeTracker,
 		machine:       machine,
 		fenceRequired: required,
+		OnReadLease:   func(bool) {},
 	}
 }
 
@@ -91,6 +95,9 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 			hasStatus := e.Kind == guardapi.EventExit && !g.Postmaster.Adopted // Only the parent learns the exit status.
 			if hasStatus && e.Code == 0 && e.Signal == 0 && !e.Fenced {
 				g.writeTracker.RecordCleanExit()
+			}
+			if e.Kind == guardapi.EventReadLease {
+				g.OnReadLease(e.Lapsed)
 			}
 			if e.Kind == guardapi.EventGuardLost {
 				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
@@ -173,6 +180,7 @@ func (g *Guard) RefreshState(ctx context.Context, onEvent func(guardapi.Event)) 
 		g.logFenceMechanisms(st)
 	}
 	g.State = st
+	g.OnReadLease(st.ReadLease.Lapsed)
 	return other
 }
 

@@ -41,6 +41,8 @@ type LeaseRevoker struct {
 
 	DisconnectedFrom lease.Stamp   // the lease record whose holder this standby no longer streams from
 	disconnectedAt   time.Duration // the WAL receiver had stopped by this time
+	// RequestsUnpin is the value of cluster.Member.RequestsUnpin. It outlasts the pin, which the leader would otherwise set again.
+	RequestsUnpin bool
 }
 
 // NewLeaseRevoker returns a LeaseRevoker. It sends no heartbeats until MonitorLeader runs.
@@ -253,6 +255,7 @@ func (r *LeaseRevoker) ApplyRevocationToView(v *policy.View, c policy.Config) {
 	}
 	hasFinalPosition := isObserved || v.Server.Process == policy.ProcessNone
 	v.Server.Disconnected = r.DisconnectedFrom != lease.Stamp{} && hasFinalPosition
+	r.RequestsUnpin = r.LeaderUnreachable() && (r.RequestsUnpin || record.Pinned)
 	if !r.monitoring {
 		r.lease.SetHolderRevoked(false)
 		return

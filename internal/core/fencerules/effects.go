@@ -3,6 +3,7 @@ package fencerules
 import (
 	"time"
 
+	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 )
 
@@ -61,6 +62,12 @@ type (
 		Epoch uint64
 		Proof guardapi.Proof
 	}
+	// RequestPromises asks members for promises. The caller passes those that it gets to UpdateReadLease.
+	RequestPromises struct {
+		URLs     map[string]string // by member
+		Stamp    lease.Stamp
+		Duration time.Duration
+	}
 	// PushEvent sends an event to the agent immediately.
 	PushEvent struct{ Event guardapi.Event }
 )
@@ -78,4 +85,5 @@ func (ServerGone) effect()         {}
 func (EpochClosed) effect()        {}
 func (Respond) effect()            {}
 func (ReleaseLease) effect()       {}
+func (RequestPromises) effect()    {}
 func (PushEvent) effect()          {}

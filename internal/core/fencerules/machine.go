@@ -24,6 +24,7 @@ type Machine struct {
 	stopWaiters          []stopWaiter   // requests waiting for the server to stop
 	closeProof           guardapi.Proof // how the last epoch's primary was shown to have stopped
 	agentLoss            agentLoss
+	readLease            readLease
 	effects              []Effect // accumulated for the current input
 }
 
@@ -94,6 +95,7 @@ func (m *Machine) OpenEpoch(now time.Duration, t guardapi.Term) ([]Effect, error
 	}
 	m.state.Epoch = t.Epoch
 	m.state.Open = true
+	m.resetReadLease()
 	m.state.Memo = t.Memo
 	m.state.HeadStart = t.HeadStart
 	m.agentLoss.noCandidates = t.NoCandidates

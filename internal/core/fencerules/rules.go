@@ -50,4 +50,5 @@ type State struct {
 	Orphans    int // processes that outlived the postmaster
 	LastExit   guardapi.Exit
 	Memo       string // Term.Memo as last sent by an agent
+	ReadLease  guardapi.ReadLease
 }

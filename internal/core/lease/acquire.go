@@ -27,7 +27,7 @@ func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Durati
 	}
 	r := Record{
 		Epoch: last + 1, Holder: l.id.Name, Nonce: l.id.Nonce,
-		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: StateHeld,
+		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: StateHeld, Pinned: true,
 		Members: l.record.Members, HasPatroni: l.record.HasPatroni, Metadata: l.record.Metadata,
 		Incarnations: l.record.Incarnations, RestoredAt: l.record.RestoredAt,
 	}
@@ -116,7 +116,7 @@ func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 			"the lease of %s does not expire because it was last renewed while the cluster was paused; start its "+
 				"agent, or, if you are certain that its PostgreSQL is down, run pgregent failover with a candidate",
 			l.record.Holder)}
-	case l.revokedVersion == l.recordItem.Version && !l.record.Paused:
+	case l.revokedVersion == l.recordItem.Version && !l.record.Paused && !l.record.Pinned:
 		// The holder may be running, but it cannot acknowledge commits. Neither its deadline nor its grants matter (rule R15).
 		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"the lease of %s was revoked by its synchronous standbys", l.record.Holder)}

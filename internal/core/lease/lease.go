@@ -52,6 +52,7 @@ type Lease struct {
 	revokedVersion dcs.Version
 
 	paused           bool // the value of Record.Paused in the next renewal
+	pinned           bool // the same for Record.Pinned
 	mayAcquirePaused bool
 
 	configuredTTL time.Duration
@@ -201,6 +202,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	old := time.Duration(r.TTL)
 	pauseEnds := r.Paused && !l.paused // see SetPaused
 	r.Paused = l.paused
+	r.Pinned = l.pinned
 	r.WritableAt = l.writableAt
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
@@ -242,13 +244,14 @@ func (l *Lease) checkMayWriteNextRecord() error {
 }
 
 // NextStampTxn returns a transaction that gives the holder's record the next stamp, and so dates the writes that the caller
-// adds to it. It does not extend the deadline.
+// adds to it. It does not extend the deadline. It pins the record, because the read lease may not fit another sync key (rule R18).
 func (l *Lease) NextStampTxn() (dcs.Txn, error) {
 	if err := l.checkMayWriteNextRecord(); err != nil {
 		return dcs.Txn{}, err
 	}
 	step := Step{record: l.record}
 	step.record.Counter++
+	step.record.Pinned = true
 	err := step.buildTxn(l.recordItem.Version, l.leaderItem.Version, l.id.Name)
 	return step.Txn, err
 }

@@ -75,7 +75,10 @@ type Record struct {
 	RestoredAt Stamp `json:"restored_at,omitzero"`
 	// Paused indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
 	// expire.
-	Paused  bool     `json:"paused,omitempty"`
+	Paused bool `json:"paused,omitempty"`
+	// Pinned indicates that the holder may serve without a read lease, so the standbys must not replace it before the record has
+	// expired (rule R18).
+	Pinned  bool     `json:"pinned,omitempty"`
 	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), sorted
 	// HasPatroni marks a list that contains a Patroni member, so that the holder cannot run on grants (rule R12). It is in
 	// the record because the candidate's quorum depends on it. The JSON name dates from when all members had to agree.

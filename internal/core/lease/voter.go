@@ -12,6 +12,8 @@ import (
 type Voter struct {
 	state     VoterState
 	startedAt time.Duration // any grant or vote that state does not show was given before this time
+
+	promisedUntil time.Duration // see Promise
 }
 
 // VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot

@@ -42,9 +42,8 @@ func addLeaseRenewal(v View, c Config, d Decision) Decision {
 		d.Wake = MinWakeInterval(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
 	if unreachable || RenewalOverdue(v) {
-		// The synchronous standbys may have replaced this node before its lease has expired (rule R15). Its commits
-		// then hang, and a client that gives up waiting is told that they succeeded. The other members can tell it what
-		// the DCS cannot.
+		// The synchronous standbys may have replaced this node before its lease has expired (rule R15). Its clients
+		// then wait in vain until it stops. The other members can tell it what the DCS cannot.
 		isReplaceable := !v.Store.Known || !WhyNoEarlyFailover(v.Cluster.Sync, c, v.Self.Name).Applies()
 		isDue := func(p Peer) bool { return !p.Polled || p.Age >= dcsRetryInterval }
 		d.PollPeers = d.PollPeers || isReplaceable && slices.ContainsFunc(v.Peers, isDue)
@@ -84,7 +83,7 @@ func renewalDue(v View, c Config) bool {
 	membersAwaitRenewal := standbyAwaitsRenewal || primaryStartUnpublished(v) || failoverRequestedSinceRenewal(v)
 	historyIsOutdated := promotionUnpublished(v) || lineageUnpublished(v)
 	recordIsOutdated := historyIsOutdated || v.Failsafe.ListPending || v.Lease.Restored || v.Lease.StandbyMarkInDoubt
-	return membersAwaitRenewal || recordIsOutdated
+	return membersAwaitRenewal || recordIsOutdated || v.Lease.PinOutdated
 }
 
 // failoverRequestedSinceRenewal reports whether a failover to another member was requested after the last renewal. If the

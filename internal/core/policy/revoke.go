@@ -98,7 +98,7 @@ func MustMonitorLeaderHost(v View, c Config) bool {
 // quorum.
 func LeaseRevokedBySyncStandbys(v View, c Config) bool {
 	hasLeftHolder := v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0
-	return hasLeftHolder && mayJoinEarlyFailover(v, c) && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
+	return hasLeftHolder && !v.Lease.Pinned && mayJoinEarlyFailover(v, c) && hasSyncQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
 func isDisconnected(p Peer) bool { return p.Disconnected }
@@ -195,6 +195,8 @@ func decideEarlyFailover(v View, c Config) (Decision, bool) {
 		}
 	}
 	switch {
+	case v.Lease.Pinned:
+		d.Detail += ", but it may be serving reads; waiting for it to allow an early failover, or for its lease to expire"
 	case LeaseRevokedBySyncStandbys(v, c):
 		// Enough standbys have disconnected, but the lease is still not available, as after a renewal during a pause.
 		d.Detail += "; " + v.Lease.AcquireDetail

@@ -110,6 +110,9 @@ type Lease struct {
 	SinceRenewal time.Duration
 	RenewEvery   time.Duration
 
+	// PinOutdated indicates that a renewal is needed to set or remove the pin (rule R18).
+	PinOutdated bool
+
 	// Unreleased indicates that the guard allows no primary any more (the epoch is closed), but the record in the DCS
 	// still shows this node as the holder. The node must release it once nothing is running, or acquire it again.
 	Unreleased bool
@@ -122,6 +125,7 @@ type Lease struct {
 	Held        bool // false if released
 	RecordEpoch uint64
 	Restored    bool // a member wrote it back after the DCS had lost it, and it was not renewed since
+	Pinned      bool // the holder may serve without a read lease, so it must not be replaced early
 	Metadata    cluster.LeaseMetadata
 	VersionAge  time.Duration // time since this node first saw this version of the record
 	EpochAge    time.Duration // time since this node first saw the record's epoch

@@ -87,6 +87,7 @@ func (g *Guard) Start(_ context.Context, req guardapi.StartRequest) (int, error)
 		return 0, err
 	}
 	g.state.Postmaster = guardapi.Postmaster{Running: true, PID: p.PID(), Primary: req.Primary, Epoch: req.Epoch}
+	g.state.CommitHold = guardapi.CommitHold{Requested: req.CommitHold, Active: req.CommitHold}
 	go func() {
 		<-p.Exited()
 		g.events <- guardapi.Event{Kind: guardapi.EventExit, PID: p.PID(), Signal: int(p.KilledBy())}
@@ -144,6 +145,17 @@ func (g *Guard) Extend(_ context.Context, t guardapi.Term) error {
 	if !t.MemoOnly {
 		g.state.Deadline = t.Deadline
 	}
+	return nil
+}
+
+// UpdateReadLease records whether the read lease is enforced. A simulated server has no sessions to suspend.
+func (g *Guard) UpdateReadLease(_ context.Context, u guardapi.ReadLeaseUpdate) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.isEpochOpen(u.Epoch) {
+		return guardapi.ErrNoEpoch
+	}
+	g.state.ReadLease.Enforced = u.Enforce != nil || g.state.ReadLease.Enforced && !u.Lift
 	return nil
 }
 

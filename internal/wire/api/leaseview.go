@@ -23,6 +23,7 @@ func LeaseView(l *lease.Lease, session string, now time.Duration, fresh bool) po
 		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.StateHeld
 		v.RecordEpoch = r.Epoch
 		v.Restored = r.IsRestored()
+		v.Pinned = r.Pinned
 		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochFirstSeenAt()
 	}
 	t := l.CheckAcquire(now, fresh)

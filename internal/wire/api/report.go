@@ -70,6 +70,8 @@ type Report struct {
 	// LeaderUntil, so that a hung HA loop cannot keep reporting leadership.
 	IsLeader    bool
 	LeaderUntil time.Time
+	// Suspended reports that the read lease has lapsed, so that a primary serves no client.
+	Suspended bool
 	// Lease is the newest lease record that the node knows, or zero.
 	Lease lease.Record
 	// RejectsClients reports whether the primary rejects clients until its synchronous standbys have caught up.

@@ -280,5 +280,11 @@ func HeartbeatInterval(tolerance time.Duration) time.Duration {
 	return min(tolerance/3, time.Second).Truncate(time.Millisecond)
 }
 
+// UntilNextHeartbeat returns the time from now until the next multiple of the interval. All heartbeats and requests for promises use
+// these instants, so that the process wakes up once for all of them.
+func UntilNextHeartbeat(now time.Time, interval time.Duration) time.Duration {
+	return interval - now.Sub(now.Truncate(interval))
+}
+
 // PeerTimeout limits one request of a member to another.
 const PeerTimeout = 700 * time.Millisecond

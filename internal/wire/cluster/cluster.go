@@ -196,7 +196,10 @@ type Member struct {
 	// Restore is the member's part in a restore in place. Patroni does not set it.
 	Restore MemberRestore `json:",omitzero"`
 	// Unreachable maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
-	Unreachable           map[string]string
+	Unreachable map[string]string
+	// RequestsUnpin reports that this synchronous standby cannot reach the leader, but may not replace it because the lease record is
+	// pinned. Patroni does not set it.
+	RequestsUnpin         bool         `json:",omitempty"`
 	Remote                RemoteStatus // the remote server that a standby leader follows; pgregent only
 	CheckpointAfterPromo  bool         // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
 	Tags                  Tags

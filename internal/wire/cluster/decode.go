@@ -276,6 +276,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	if all, ok := o["unreachable"].(map[string]any); ok {
 		m.Unreachable = asStringMap(all)
 	}
+	m.RequestsUnpin = o["requests_unpin"] == true
 	if out, ok := o["remote"].(map[string]any); ok {
 		m.Remote.End, _ = wal.ParseLSN(asString(out["end"]))
 		m.Remote.Replica = out["replica"] == true

@@ -120,6 +120,7 @@ type memberJSON struct {
 	ApplyDelayMillis     int64                    `json:"apply_delay_ms,omitempty"`
 	ReplayPaused         bool                     `json:"replay_paused,omitempty"`
 	Unreachable          map[string]string        `json:"unreachable,omitempty"`
+	RequestsUnpin        bool                     `json:"requests_unpin,omitempty"`
 	Remote               RemoteStatus             `json:"remote,omitzero"`
 	Site                 string                   `json:"site,omitempty"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
@@ -155,7 +156,7 @@ func EncodeMember(m Member) []byte {
 		Upgrade:        m.Upgrade,
 		Restore:        m.Restore,
 		Problems:       m.Problems, ProblemCodes: m.ProblemCodes,
-		Unreachable: m.Unreachable, Remote: m.Remote, ProxyURL: m.ProxyURL,
+		Unreachable: m.Unreachable, RequestsUnpin: m.RequestsUnpin, Remote: m.Remote, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:  m.AheadOfEpoch,
 		LastPromotion: m.LastPromotion, SeenDiscarded: m.SeenDiscarded,
 		Tags:           normalizeForPython(m.Tags).(map[string]any),

@@ -17,6 +17,8 @@ type Client interface {
 	OpenEpoch(ctx context.Context, t Term) error
 	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
 	Extend(ctx context.Context, t Term) error
+	// UpdateReadLease changes the read lease of the open epoch (rule R18).
+	UpdateReadLease(ctx context.Context, u ReadLeaseUpdate) error
 	// CloseEpochGracefully shuts the epoch's primary down gracefully, and closes the epoch as soon as the server can
 	// acknowledge no more writes. The lease may be released afterwards (rule R8).
 	CloseEpochGracefully(ctx context.Context, epoch uint64) (Proof, error)

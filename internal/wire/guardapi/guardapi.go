@@ -91,6 +91,7 @@ const (
 	EventPrimary   EventKind = "primary"
 	EventClockJump EventKind = "jump"       // the wall clock jumped forward by By, and the deadline was shortened by it
 	EventGuardLost EventKind = "guard_lost" // the guard process is gone
+	EventReadLease EventKind = "read_lease" // ReadLease.Lapsed has changed; see Lapsed
 )
 
 // Event is an asynchronous notification from the guard.
@@ -103,4 +104,5 @@ type Event struct {
 	By     time.Duration `json:"by,omitempty"`
 	// Fenced is set in an EventExit if the guard was stopping the primary to enforce its deadline or to kill it on request.
 	Fenced bool `json:"fenced,omitempty"`
+	Lapsed bool `json:"lapsed,omitempty"`
 }

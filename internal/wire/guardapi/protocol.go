@@ -13,6 +13,8 @@ type StartRequest struct {
 	Epoch   uint64 `json:"epoch"`
 	// CommitHold keeps a commit waiting for its standbys after the wait was canceled. The server then runs with no_new_privs.
 	CommitHold bool `json:"commit_hold,omitempty"`
+	// AgentRole is the role whose local sessions keep running when the read lease has lapsed.
+	AgentRole string `json:"agent_role,omitempty"`
 }
 
 // The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard
@@ -24,18 +26,19 @@ const (
 
 // Requests.
 const (
-	OpHello    = "hello"
-	OpState    = "state"
-	OpStart    = "start"
-	OpStop     = "stop"
-	OpOpen     = "open"
-	OpExtend   = "extend"
-	OpPromote  = "promote"
-	OpAdopt    = "adopt"
-	OpRetire   = "retire"
-	OpClose    = "close"
-	OpLeave    = "leave"
-	OpShutdown = "shutdown"
+	OpHello     = "hello"
+	OpState     = "state"
+	OpStart     = "start"
+	OpStop      = "stop"
+	OpOpen      = "open"
+	OpExtend    = "extend"
+	OpReadLease = "read_lease"
+	OpPromote   = "promote"
+	OpAdopt     = "adopt"
+	OpRetire    = "retire"
+	OpClose     = "close"
+	OpLeave     = "leave"
+	OpShutdown  = "shutdown"
 )
 
 // Request is what the agent sends.
@@ -49,6 +52,8 @@ type Request struct {
 	Term    *Term         `json:"term,omitempty"`  // for OpOpen and OpExtend
 	Epoch   uint64        `json:"epoch,omitempty"` // for OpPromote, OpRetire and OpClose
 	PID     int           `json:"pid,omitempty"`   // for OpAdopt
+
+	ReadLease *ReadLeaseUpdate `json:"read_lease,omitempty"`
 }
 
 // Reply is what the guard sends: a response or an event.

@@ -31,6 +31,7 @@ type State struct {
 	Problem string `json:"problem,omitempty"`
 
 	CommitHold CommitHold `json:"commit_hold,omitzero"`
+	ReadLease  ReadLease  `json:"read_lease,omitzero"`
 }
 
 // CommitHold is the state of StartRequest.CommitHold for the running server.

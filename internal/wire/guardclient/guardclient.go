@@ -311,6 +311,12 @@ func (g *Guard) Extend(ctx context.Context, t guardapi.Term) error {
 	return err
 }
 
+// UpdateReadLease changes the read lease of the open epoch. It returns ErrNoEpoch if the epoch is closed.
+func (g *Guard) UpdateReadLease(ctx context.Context, u guardapi.ReadLeaseUpdate) error {
+	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpReadLease, ReadLease: &u})
+	return err
+}
+
 // Adopt puts the guard in charge of a postmaster of the data directory that it did not start. See Postmaster.Adopted.
 func (g *Guard) Adopt(ctx context.Context, pid int) error {
 	_, err := g.call(ctx, guardapi.Request{Op: guardapi.OpAdopt, PID: pid})

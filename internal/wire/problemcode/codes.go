@@ -11,6 +11,15 @@ var (
 	// Remedy: Wait if the member has just restarted or `ttl` was lowered. Otherwise, restrict access to the REST API.
 	UnexpectedFailsafeGrant = define("unexpected_failsafe_grant", warning)
 
+	// The leader has no [read lease](docs/internals/protocol.md#r18-a-leader-that-can-be-replaced-early-needs-a-read-lease), although
+	// its standbys run. It therefore excludes an early failover.
+	// Remedy: Follow the remedy in the message.
+	NoReadLease = define("no_read_lease", warning)
+
+	// The leader reaches neither its synchronous standbys nor the DCS, or the standbys are replacing it. Its clients wait.
+	// Remedy: Restore the network. The suspension ends with the leader's lease at the latest.
+	SessionsSuspended = define("sessions_suspended", critical)
+
 	// `commit_hold` is on, but this member's server runs without it. If a client cancels a commit's wait for a standby, PostgreSQL
 	// reports success, and a failover can lose the commit.
 	// Remedy: Follow the remedy in the message, which is usually a restart.

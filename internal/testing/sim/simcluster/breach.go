@@ -31,16 +31,16 @@ const (
 // further condition; see rowPermits and isCommitLossPermitted. No row permits a violation of L1.
 func PermittedViolations() map[Breach][]string {
 	return map[Breach][]string{
-		BreachClocks:          {"I1", "I2", "I3", "I6", "I12", "I13", "L4"},
+		BreachClocks:          {"I1", "I2", "I3", "I6", "I12", "I13", "I28", "L4"},
 		BreachAllProcesses:    {"I1", "I2", "I3", "I5", "I13"},
 		BreachWipe:            {},
 		BreachRollback:        {"I5", "I22"},
 		BreachRunningRollback: {"I5", "I10", "I11", "I12", "I22"},
-		BreachLostState:       {"I1", "I3", "I5", "REPORT"},
-		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I6", "I12"},
+		BreachLostState:       {"I1", "I3", "I5", "I28", "REPORT"},
+		BreachDCSLoss:         {"I1", "I3", "I4", "I5", "I6", "I12", "I28"},
 		BreachDCSEdit:         {"I12"},
-		BreachCopy:            {"I1", "I3", "I5", "I12", "I15", "I22"},
-		BreachPatroni:         {"I5", "I12", "G2", "REPORT"},
+		BreachCopy:            {"I1", "I3", "I5", "I12", "I15", "I22", "I28"},
+		BreachPatroni:         {"I5", "I12", "I28", "G2", "REPORT"},
 	}
 }
 

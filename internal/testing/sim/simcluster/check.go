@@ -171,6 +171,7 @@ func (w *World) checkInvariants() {
 		}
 		n.trackUnfenceable()
 		n.trackEstablishedStandbys()
+		w.checkReplacedPrimaryIsSuspended(n)
 		if !n.mayAcknowledge() {
 			continue
 		}

@@ -22,6 +22,8 @@ type guard struct {
 	awaitedGeneration int           // the generation of the postmaster whose shutdown is awaited
 	killingGeneration int           // the generation of the postmaster for which SIGKILL is pending
 	pendingResponses  []func()      // pending responses
+	commitHold        guardapi.CommitHold
+	readLeaseCheckAt  time.Duration // time of the next check of the read lease on the node's clock, or 0
 	agent             *agent        // the connected agent
 	agentStore        *store        // the DCS of the agent that connected last
 }
@@ -131,6 +133,8 @@ func (g *guard) performEffects(effects []fencerules.Effect) {
 			g.pendingResponses = append(g.pendingResponses, func() { e.To.(func(guardapi.Proof))(e.Proof) })
 		case fencerules.ReleaseLease:
 			g.startLeaseReleaser(e)
+		case fencerules.RequestPromises:
+			g.requestPromises(e)
 		case fencerules.PushEvent:
 			n.notifyAgent(e.Event)
 		}
@@ -212,7 +216,8 @@ func (g *guard) scheduleStep() {
 
 // rescheduleTimers reschedules the timers after the clock's rate has changed.
 func (g *guard) rescheduleTimers() {
-	g.nextStepAt = 0
+	g.nextStepAt, g.readLeaseCheckAt = 0, 0
+	g.scheduleReadLeaseCheck()
 	g.setKernelTimer(g.kernelTimerAt)
 	g.scheduleStep()
 }

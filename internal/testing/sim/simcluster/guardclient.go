@@ -105,6 +105,7 @@ func (c *guardClient) State(ctx context.Context) (s guardapi.State, err error) {
 			PID: n.guardCount, Nonce: g.nonce, PreviousNonces: n.guardNonces[:len(n.guardNonces)-1],
 			BootID: n.host + "#" + strconv.Itoa(n.bootCount), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline, Memo: r.Memo,
 			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Adopted,
+			ReadLease: r.ReadLease, CommitHold: g.commitHold,
 		}
 		return nil
 	})
@@ -128,6 +129,7 @@ func (c *guardClient) Start(ctx context.Context, req guardapi.StartRequest) (pid
 			}
 			g.performEffects(effects)
 		}
+		g.commitHold = guardapi.CommitHold{Requested: req.CommitHold, Active: req.CommitHold}
 		s := startParams{parentGuard: g, asPrimary: req.Primary, upstream: n.disk.upstream, epoch: req.Epoch}
 		var refused error
 		n.pgStart(s, func(err error) { refused = err })

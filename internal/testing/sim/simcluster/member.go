@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/wire/cluster"
 	"github.com/pgregent/pgregent/internal/wire/eventlog"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
+	"github.com/pgregent/pgregent/internal/wire/promise"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -391,6 +392,8 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 			}
 		case to.agent.node == nil:
 			text, code = "", 404
+		case strings.HasSuffix(url, promise.Path):
+			text, code, _ = to.postPromiseRequest(ctx, url, body)
 		case strings.HasSuffix(url, api.UpgradeStreamPath): // Only the preflight check posts there.
 			text, code = "{}", 200
 		default:
