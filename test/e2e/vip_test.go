@@ -41,12 +41,12 @@ type virtual struct {
 	holds map[netip.Addr][]*hold
 }
 
-func newVirtual(t *testing.T) *virtual {
+func newVirtual(t *testing.T, config string) *virtual {
 	t.Helper()
 	all := rig.NewSwitch(t, 4)
 	v := &virtual{t: t, client: all[3], machines: map[string]*rig.Namespace{}, holds: map[netip.Addr][]*hold{},
 		addresses: []netip.Addr{netip.MustParseAddr("10.99.0.9"), netip.MustParseAddr("fd09::99")}}
-	v.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: fastConfig, Machines: all[:3],
+	v.Cluster = rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, BootstrapDCS: config, Machines: all[:3],
 		ExtraConfig: "vip: {interface: eth0, addresses: [10.99.0.9/8, 'fd09::99/64']}\n",
 		ModifyCmd: func(cmd *exec.Cmd) {
 			cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW}
@@ -237,7 +237,7 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 // TestPrivilegedAddressMoves checks that the virtual addresses follow the primary, as seen by a client on another
 // machine, and are never on two reachable machines.
 func TestPrivilegedAddressMoves(t *testing.T) {
-	v := newVirtual(t)
+	v := newVirtual(t, fastConfig)
 	v.StartAll()
 	v.AwaitReady()
 	rig.Eventually(t, 10*time.Second, "the addresses respond", func() bool {

@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"errors"
 	"os"
 	"regexp"
 	"slices"
@@ -80,6 +81,30 @@ var faults = []struct {
 		defer f.lab("link", f.node, "up")
 		f.awaitSuccessor()
 	}},
+	{"canceled commit", func(f fault) {
+		onLeader := func(statement string) string { return f.kubectl("exec", f.name, "--", "psql", "-XAtqc", statement) }
+		f.kubectl("exec", f.name, "--", "sh", "-c", "kill -STOP "+onLeader("SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"))
+		result := make(chan error, 1)
+		go func() {
+			_, err := f.tryKubectl("exec", f.name, "--", "psql", "-XAtqc", "INSERT INTO commits VALUES ('canceled')")
+			result <- err
+		}()
+		const backend = " FROM pg_stat_activity WHERE query LIKE 'INSERT%canceled%' AND state = 'active' AND wait_event "
+		for _, step := range []string{"SELECT pg_cancel_backend(pid)" + backend + "= 'SyncRep'", "SELECT true" + backend + "IS NULL"} {
+			f.await(step, func() error {
+				require.Empty(f, result, "the commit has returned without a standby")
+				if onLeader(step) == "" {
+					return errors.New("there is no such backend")
+				}
+				return nil
+			})
+		}
+		require.Equal(f, "0", strings.TrimSpace(onLeader("SELECT count(*) FROM commits WHERE id = 'canceled'")))
+		f.lab("crash", f.node)
+		defer f.lab("boot", f.node)
+		f.awaitSuccessor()
+		require.Error(f, <-result, "a lost commit is reported as successful")
+	}},
 	{"stopped API server", func(f fault) {
 		const ttl = 8 * time.Second
 		f.lab("stop", "cp", "apiserver")
@@ -99,6 +124,12 @@ var faults = []struct {
 		defer f.kubectl("scale", "statefulset/demo", "--replicas=3")
 		f.kubectl("scale", "statefulset/demo", "--replicas=1")
 		f.kubectl("wait", "--for=delete", "--timeout=2m", "pod/demo-1", "pod/demo-2")
+		for _, name := range []string{"demo-1", "demo-2"} { // The last member does not commit alone before that.
+			f.await(name+" is removed", func() error {
+				_, err := f.tryKubectl("exec", "demo-0", "--", "pgregent", "member", "remove", name, "--force")
+				return err
+			})
+		}
 		alone := time.Now()
 		f.awaitCommit(f.client, "the last member commits", func(c commit) bool { return c.began.After(alone) })
 	}},

@@ -17,7 +17,7 @@ func TestFailedProbesOutsideCheck(t *testing.T) {
 	c.Init("pg1")
 	standbys := []*initrig.Member{c.Join("pg2"), c.Join("pg3")}
 	leader := c.AwaitHealthy()
-	get := prometheusClient(t, leader.PKIFile(""))
+	get := initrig.PrometheusClient(t, leader.PKIFile(""))
 	requireFailure := func(evidence string, command ...string) {
 		t.Helper()
 		out, err := leader.Command(command...)

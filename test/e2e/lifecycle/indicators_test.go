@@ -38,7 +38,7 @@ func TestStaleCollationAndCrash(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 
-	get := prometheusClient(t, pg1.PKIFile(""))
+	get := initrig.PrometheusClient(t, pg1.PKIFile(""))
 	for _, line := range []string{
 		`pgregent_postgres_crashes_total{scope="main",name="pg1"} 1`,
 		`pgregent_stale_collations{scope="main",name="pg1"} 1`,

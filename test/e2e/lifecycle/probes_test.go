@@ -97,8 +97,8 @@ func TestCheckProbes(t *testing.T) {
 	for _, standby := range sessions[1:] {
 		exec(standby, "SELECT pg_wal_replay_pause()")
 	}
-	expect(check.Critical, "canceling wait for synchronous replication")
-	leader.AwaitValue("SELECT count(*)::text FROM pg_stat_activity WHERE wait_event = 'SyncRep'", "0")
+	expect(check.Critical, "the commit timed out")
+	expect(check.Critical, "the commit of an earlier check is still waiting") // The guard holds it, so another one would pile up.
 	for _, standby := range sessions[1:] {
 		exec(standby, "SELECT pg_wal_replay_resume()")
 	}

@@ -70,7 +70,7 @@ func TestServersThatStartNoSessions(t *testing.T) {
 	g := newGuide(t, 3)
 	topology := g.watchTopology()
 	leader, standby := g.Members[0], g.Members[1]
-	get := prometheusClient(t, leader.PKIFile(""))
+	get := initrig.PrometheusClient(t, leader.PKIFile(""))
 	awaitReadPort := func(standbys int) {
 		t.Helper()
 		awaitTopology(t, topology, func(now proxy.Topology) bool { return len(now.Standbys) == standbys })
