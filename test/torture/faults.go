@@ -53,7 +53,7 @@ func faults() []fault {
 		{name: "partition", isTolerated: true, inject: func(c *cluster, m *machine, _ *rand.Rand) (func() error, error) {
 			return cut(bothWays(m, others(c.members, m)...)...)
 		}},
-		// That proxy cannot learn of a new leader, so its clients show for how long a former leader serves stale reads.
+		// That proxy cannot learn of a new leader, so its clients show whether a former leader serves stale reads.
 		{name: "partition with a proxy", isTolerated: true, inject: func(c *cluster, m *machine, _ *rand.Rand) (func() error, error) {
 			rest := others(c.members, m)
 			return cut(append(bothWays(m, rest...), bothWays(c.apps[0], rest...)...)...)

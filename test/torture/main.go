@@ -24,10 +24,6 @@ import (
 	"github.com/pgregent/pgregent/test/torture/history"
 )
 
-// staleBound is for how long a former leader may serve reads with the default ttl: the validity of a renewal, and the time that
-// fencing may take (docs/internals/arguments.md).
-const staleBound = 6100*time.Millisecond + 500*time.Millisecond
-
 type options struct {
 	duration           time.Duration
 	seed, firstRound   uint64
@@ -86,6 +82,9 @@ func parseOptions() (*options, error) {
 		if version > "15" { // Debian 12's pgBackRest is too old for it.
 			o.pgBackRest = os.Getenv("PGREGENT_PGBACKREST")
 		}
+	}
+	if o.steps { // Linux allows a process one seccomp listener, and the test has it.
+		o.settings = append(o.settings, "commit_hold=false")
 	}
 	if o.report == "" {
 		o.report = fmt.Sprint("bin/torture/", o.seed)
@@ -198,7 +197,7 @@ func torture(c *cluster, i *interrupter) *report {
 		r.fail(fmt.Errorf("the history was not checked, because the final state is unknown: %w", err))
 		return r
 	}
-	r.result = history.Check(r.txns, final, staleBound)
+	r.result = history.Check(r.txns, final)
 	if !r.passed() {
 		return r
 	}

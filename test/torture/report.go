@@ -79,8 +79,6 @@ func (r *report) summary() string {
 		longest = max(longest, outage.Ended-outage.Began)
 	}
 	fmt.Fprintf(&b, "- Write outages: %d, of at most %.1f s\n", len(outages), longest.Seconds())
-	fmt.Fprintf(&b, "- Reads: stale by at most %.1f s (bound: %v); %d of canceled commits that were then lost\n",
-		r.result.MaxStaleness.Seconds(), staleBound, r.result.CanceledReads)
 	if r.isRestored {
 		b.WriteString("- The database that was restored from the repository is identical\n")
 	}

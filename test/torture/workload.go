@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,8 +95,6 @@ type client struct {
 	body  body
 	rng   *rand.Rand
 	conn  *pgx.Conn
-	// wasWarned reports that the server has canceled the present transaction's wait for a standby.
-	wasWarned bool
 }
 
 func (c *client) run(ctx context.Context) {
@@ -126,14 +123,12 @@ func (c *client) connect(ctx context.Context) error {
 		return err
 	}
 	config.TLSConfig = &tls.Config{RootCAs: c.cluster.trusted.Load(), ServerName: "localhost"} // as on the proxy's machine
-	config.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
-		c.wasWarned = c.wasWarned || strings.Contains(n.Message, "wait for synchronous replication")
-	}
 	c.conn, err = pgx.ConnectConfig(ctx, config)
 	return err
 }
 
-// transact runs one transaction. One in twenty is canceled, and another has a short timeout.
+// transact runs one transaction. One in twenty has a short timeout, and another gets a cancel request. So does every other commit that
+// is slow, as after a driver's query timeout. Like most applications, the client ignores warnings.
 func (c *client) transact() history.Txn {
 	t := history.Txn{Client: c.id, Invoked: c.now(), Outcome: history.Aborted}
 	timeout := 10 * time.Second
@@ -141,49 +136,55 @@ func (c *client) transact() history.Txn {
 	case 0:
 		timeout = between(c.rng, 20*time.Millisecond, time.Second)
 	case 1:
-		t.Canceled = true
-		defer c.cancelAfter(between(c.rng, 0, 30*time.Millisecond))()
+		if !c.cluster.options.steps { // There is no commit hold then.
+			defer c.cancelAfter(between(c.rng, 0, 30*time.Millisecond))()
+		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c.wasWarned = false
 
 	tx, err := c.conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.Serializable})
 	if err == nil {
 		err = c.body(c, ctx, tx, &t)
 	}
 	if err == nil {
+		if c.rng.IntN(2) == 0 && !c.cluster.options.steps {
+			defer c.cancelAfter(between(c.rng, 50*time.Millisecond, 400*time.Millisecond))()
+		}
 		err = tx.Commit(ctx)
-		t.Outcome = commitOutcome(err, c.wasWarned)
+		t.Outcome = commitOutcome(err)
 	} else if tx != nil {
 		_ = tx.Rollback(ctx) // pgx closes the connection if this fails.
 	}
 	t.Completed = c.now()
-	t.Canceled = t.Canceled || c.wasWarned && err == nil || ctx.Err() != nil // After a timeout, pgx sends a cancel request.
 	if err != nil {
 		t.Error = err.Error()
 	}
 	return t
 }
 
-// cancelAfter sends a cancel request. wait returns when that is done, so that it does not affect the next transaction.
-func (c *client) cancelAfter(delay time.Duration) (wait func()) {
-	var sending sync.WaitGroup
-	conn := c.conn.PgConn()
-	sending.Go(func() {
-		time.Sleep(delay)
+// cancelAfter sends a cancel request, unless stop is called first. stop waits for a request that is being sent, so that it does not
+// affect the next transaction.
+func (c *client) cancelAfter(delay time.Duration) (stop func()) {
+	conn, sent := c.conn.PgConn(), make(chan struct{})
+	timer := time.AfterFunc(delay, func() {
+		defer close(sent)
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_ = conn.CancelRequest(ctx)
 	})
-	return sending.Wait
+	return func() {
+		if !timer.Stop() {
+			<-sent
+		}
+	}
 }
 
-func commitOutcome(err error, wasWarned bool) history.Outcome {
+func commitOutcome(err error) history.Outcome {
 	const serializationFailure = "40001"
 	var pgErr *pgconn.PgError
 	switch {
-	case err == nil && !wasWarned:
+	case err == nil:
 		return history.Committed
 	case errors.As(err, &pgErr) && pgErr.Code == serializationFailure:
 		return history.Aborted

@@ -27,10 +27,7 @@ type Txn struct {
 	Invoked   time.Duration `json:"invoked"`
 	Completed time.Duration `json:"completed"`
 	Outcome   Outcome       `json:"outcome"`
-	// Canceled reports that the client may have canceled the commit's wait for a standby. PostgreSQL then reveals the commit to
-	// other sessions although no standby has it.
-	Canceled bool   `json:"canceled,omitempty"`
-	Error    string `json:"error,omitempty"`
+	Error     string        `json:"error,omitempty"`
 
 	Ops      []Op      `json:"ops,omitempty"`
 	Transfer *Transfer `json:"transfer,omitempty"`
@@ -82,7 +79,7 @@ const (
 	PhantomWrite Kind = "phantom write" // a write was never attempted, was aborted, or was applied twice
 	PartialWrite Kind = "partial write" // only some writes of a transaction were applied
 	InvalidRead  Kind = "invalid read"  // a read shows writes that were later lost or reordered
-	StaleRead    Kind = "stale read"    // a read misses a write that had been committed for longer than the bound
+	StaleRead    Kind = "stale read"    // a read misses a write that was acknowledged before it began
 	Cycle        Kind = "cycle"         // no serial order agrees with the reads and with real time
 	WrongBalance Kind = "wrong balance" // money was created or destroyed
 )
@@ -96,21 +93,16 @@ type Anomaly struct {
 // Result is the outcome of Check.
 type Result struct {
 	Anomalies []Anomaly
-	// MaxStaleness is the longest time for which a write had been committed when a read missed it.
-	MaxStaleness time.Duration
-	// CanceledReads counts the reads of canceled commits that were later lost. They are not anomalies.
-	CanceledReads int
 }
 
 func (r *Result) report(kind Kind, format string, args ...any) {
 	r.Anomalies = append(r.Anomalies, Anomaly{kind, fmt.Sprintf(format, args...)})
 }
 
-// Check checks that a history is strictly serializable and ends in the final state, with two exceptions. A read-only transaction
-// may miss the commits of the last staleBound, and it may see a canceled commit that is later lost.
-func Check(txns []Txn, final State, staleBound time.Duration) Result {
+// Check checks that a history is strictly serializable and ends in the final state.
+func Check(txns []Txn, final State) Result {
 	var r Result
-	checkLists(&r, txns, final.Lists, staleBound)
+	checkLists(&r, txns, final.Lists)
 	checkBank(&r, txns, final)
 	return r
 }

@@ -15,8 +15,6 @@ func TestCheck(t *testing.T) {
 	txn := func(at time.Duration, outcome Outcome, ops ...Op) Txn {
 		return Txn{Invoked: at * time.Second, Completed: (at + 1) * time.Second, Outcome: outcome, Ops: ops}
 	}
-	canceled := txn(0, Unknown, add(x, 1))
-	canceled.Canceled = true
 	lists := func(xs []int64, ys ...int64) State { return State{Lists: map[int64][]int64{x: xs, y: ys}} }
 	one := []int64{1}
 	transfer := Transfer{ID: 1, From: 0, To: 1, Amount: 5}
@@ -32,19 +30,16 @@ func TestCheck(t *testing.T) {
 		{"ConcurrentInAnyOrder", []Txn{txn(0, Committed, add(x, 1)), txn(0, Committed, add(x, 2))}, lists([]int64{2, 1}), ""},
 		{"UnknownMayApplyLate", []Txn{txn(0, Unknown, add(x, 1)), txn(9, Committed, add(x, 2))}, lists([]int64{2, 1}), ""},
 		{"UnknownMayVanish", []Txn{txn(0, Unknown, add(x, 1))}, lists(nil), ""},
-		{"StaleWithinBound", []Txn{txn(0, Committed, add(x, 1)), txn(6, Committed, read(x))}, lists(one), ""},
-		{"ReadOfCanceledCommit", []Txn{canceled, txn(2, Committed, read(x, 1))}, lists(nil), ""},
+		{"ReadDuringWrite", []Txn{txn(0, Committed, add(x, 1)), txn(0, Committed, read(x))}, lists(one), ""},
 		{"Lost", []Txn{txn(0, Committed, add(x, 1))}, lists(nil), LostWrite},
 		{"AbortedButApplied", []Txn{txn(0, Aborted, add(x, 1))}, lists(one), PhantomWrite},
 		{"AppliedTwice", []Txn{txn(0, Committed, add(x, 1))}, lists([]int64{1, 1}), PhantomWrite},
 		{"Partial", []Txn{txn(0, Unknown, add(x, 1), add(y, 2))}, lists(one), PartialWrite},
 		{"ReadThenLost", []Txn{txn(0, Unknown, add(x, 1)), txn(2, Committed, read(x, 1))}, lists(nil), InvalidRead},
-		{"WriterReadCanceledCommit", []Txn{canceled, txn(2, Committed, read(x, 1), add(y, 2))}, lists(nil, 2), InvalidRead},
 		{"ReadThenReordered", []Txn{txn(0, Committed, add(x, 1)), txn(0, Committed, add(x, 2)), txn(2, Committed, read(x, 2, 1))},
 			lists([]int64{1, 2}), InvalidRead},
 		{"OwnWriteMissing", []Txn{txn(0, Committed, add(x, 1), read(x))}, lists(one), InvalidRead},
-		{"StaleBeyondBound", []Txn{txn(0, Committed, add(x, 1)), txn(7, Committed, read(x))}, lists(one), StaleRead},
-		{"StaleReadOfWriter", []Txn{txn(0, Committed, add(x, 1)), txn(2, Committed, read(x), add(y, 2))}, lists(one, 2), Cycle},
+		{"Stale", []Txn{txn(0, Committed, add(x, 1)), txn(2, Committed, read(x))}, lists(one), StaleRead},
 		{"AgainstRealTime", []Txn{txn(0, Committed, add(x, 1)), txn(2, Committed, add(x, 2))}, lists([]int64{2, 1}), Cycle},
 		{"WriteSkew", []Txn{txn(0, Committed, read(y), add(x, 1)), txn(0, Committed, read(x), add(y, 2))}, lists(one, 2), Cycle},
 		{"FracturedRead", []Txn{txn(0, Committed, add(x, 1), add(y, 2)), txn(0, Committed, read(x, 1), read(y))}, lists(one, 2), Cycle},
@@ -55,7 +50,7 @@ func TestCheck(t *testing.T) {
 		{"BalancesWithoutLedger", nil, State{Balances: []int64{-5, 5}}, WrongBalance},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			anomalies := Check(c.txns, c.final, 5*time.Second).Anomalies
+			anomalies := Check(c.txns, c.final).Anomalies
 			if c.want == "" {
 				require.Empty(t, anomalies)
 				return

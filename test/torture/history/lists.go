@@ -12,16 +12,15 @@ type element struct{ key, value int64 }
 // listChecker checks the list workload. It identifies transactions by their index.
 type listChecker struct {
 	*Result
-	txns       []Txn
-	final      map[int64][]int64
-	staleBound time.Duration
-	writer     map[element]int // the transaction that attempted each append, unless it was aborted
-	isFinal    map[element]bool
-	order      *graph // has an edge from each transaction to those that must follow it
+	txns    []Txn
+	final   map[int64][]int64
+	writer  map[element]int // the transaction that attempted each append, unless it was aborted
+	isFinal map[element]bool
+	order   *graph // has an edge from each transaction to those that must follow it
 }
 
-func checkLists(r *Result, txns []Txn, final map[int64][]int64, staleBound time.Duration) {
-	c := &listChecker{Result: r, txns: txns, final: final, staleBound: staleBound,
+func checkLists(r *Result, txns []Txn, final map[int64][]int64) {
+	c := &listChecker{Result: r, txns: txns, final: final,
 		writer: map[element]int{}, isFinal: map[element]bool{}, order: newGraph(len(txns))}
 	for i, t := range txns {
 		for _, op := range t.Ops {
@@ -110,8 +109,6 @@ func (c *listChecker) checkReads(i int) {
 			c.report(InvalidRead, "%v appended %d to list %d, and then read %v", t, own, op.Key, op.Read)
 		case n == len(op.Read):
 			c.checkPrefixRead(i, op.Key, n)
-		case !t.Writes() && c.areLostAfterCancel(op.Key, op.Read[n:]):
-			c.CanceledReads++
 		default:
 			c.report(InvalidRead, "%v read list %d as %v, which is not a prefix of %v", t, op.Key, op.Read, final)
 		}
@@ -133,26 +130,11 @@ func (c *listChecker) checkPrefixRead(i int, key int64, n int) {
 		if position == n {
 			c.order.addEdge(i, writer)
 		}
-		if w := c.txns[writer]; w.Outcome == Committed {
-			staleness := t.Invoked - w.Completed
-			c.MaxStaleness = max(c.MaxStaleness, staleness)
-			if staleness > c.staleBound {
-				c.report(StaleRead, "%v missed the value %d of list %d, which had been committed for %v", t, value, key, staleness)
-				return
-			}
+		if w := c.txns[writer]; w.Outcome == Committed && w.Completed < t.Invoked {
+			c.report(StaleRead, "%v missed the value %d of list %d, which had been committed for %v", t, value, key, t.Invoked-w.Completed)
+			return
 		}
 	}
-}
-
-func (c *listChecker) areLostAfterCancel(key int64, values []int64) bool {
-	for _, value := range values {
-		e := element{key, value}
-		writer, ok := c.writer[e]
-		if !ok || c.isFinal[e] || !c.txns[writer].Canceled {
-			return false
-		}
-	}
-	return true
 }
 
 // addRealTimeOrder orders each writing transaction after those that were acknowledged before it began. A chain of nodes, one for each
