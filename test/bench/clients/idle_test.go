@@ -21,7 +21,7 @@ const (
 )
 
 // idlePrograms are the programs whose CPU time counts. PostgreSQL's does not.
-var idlePrograms = []string{"pgregent", "pgregent-etcd", "pgregent-guard"}
+var idlePrograms = []string{"pgregent", "pgregent-etcd", "pgregent-guard", "pgregent-deputy"}
 
 // BenchmarkIdleCPU compares the CPU time of an idle default cluster with that of an earlier build. Both run at once, because
 // the cost of a wakeup depends on what else the machine is doing.
@@ -97,6 +97,9 @@ func (c *cluster) usage() map[string]rig.Usage {
 			total.PSS += u.PSS
 			sums[program] = total
 			found = append(found, program)
+		}
+		if c.ProgramDir != "" && !slices.Contains(found, "pgregent-deputy") { // An earlier build may have none.
+			found = append(found, "pgregent-deputy")
 		}
 		require.ElementsMatch(c.b, idlePrograms, found, "the processes of %s", m.Name)
 	}

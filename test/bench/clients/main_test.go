@@ -17,7 +17,7 @@ var (
 	baselineDir = flag.String("baseline", "", "the `directory` with the programs of an earlier build to compare with")
 	soakFor     = flag.Duration("soak", 30*time.Minute, "the duration of Soak")
 	connections = flag.Int("connections", 5000, "the number of connections in IdleConnections")
-	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput")
+	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput and Transactions")
 )
 
 func TestMain(m *testing.M) {

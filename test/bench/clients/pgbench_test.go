@@ -52,14 +52,54 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// BenchmarkSoak counts the failovers and etcd elections of a cluster at the lowest leader_silence_tolerance while pgbench
-// saturates the machine. No fault is injected.
+// BenchmarkTransactions runs pgbench on the default cluster and on that of an earlier build, which take turns to be first.
+func BenchmarkTransactions(b *testing.B) {
+	clusters := newCurrentAndBaseline(b)
+	var routes [2]route
+	for i, c := range clusters {
+		routes[i] = c.startProxy()
+		c.loadPgbenchTables(routes[i])
+	}
+	for _, workload := range []struct {
+		name string
+		args []string
+	}{
+		{"read-write", []string{"-c", "8", "-j", "2"}},
+		{"read-only", []string{"-c", "8", "-j", "2", "-S"}},
+	} {
+		var tps [2][]float64
+		var ratios []float64
+		for i := range *repetitions {
+			for _, r := range []int{i % 2, 1 - i%2} {
+				out, err := clusters[r].pgbench(routes[r], slices.Concat(workload.args, []string{"-n", "-T", strconv.Itoa(*runFor)})...)
+				require.NoError(b, err, out)
+				tps[r] = append(tps[r], parseNumber(b, tpsPattern, out))
+			}
+			ratios = append(ratios, tps[0][i]/tps[1][i])
+		}
+		for i, name := range buildNames {
+			printFigure(workload.name+": throughput, "+name, "tps", tps[i])
+		}
+		printFigure(workload.name+": throughput, current / baseline", "", ratios)
+		atLeast(workload.name+": throughput relative to the baseline", median(ratios), 0.97)
+	}
+}
+
+// BenchmarkSoak counts the failovers, the pauses of reads and the etcd elections of a cluster at the lowest leader_silence_tolerance
+// while pgbench saturates the machine. No fault is injected.
 func BenchmarkSoak(b *testing.B) {
 	c := newCluster(b, rig.NewSwitch(b, 3), "", lowestTolerance...)
 	proxy := c.startProxy()
 	c.loadPgbenchTables(proxy)
 	firstTerm := c.settledRaftTerm()
 	aborted := 0
+	get := initrig.PrometheusClient(b, c.Members[0].PKIFile(""))
+	suspensions := func() (total float64) {
+		for _, m := range c.Members {
+			total += parseNumber(b, suspensionsPattern, get(m, "/metrics"))
+		}
+		return total
+	}
 	began := time.Now()
 	for time.Since(began) < *soakFor {
 		// pgbench exits when it loses its connections. Runs of a minute also show the progress.
@@ -72,10 +112,11 @@ func BenchmarkSoak(b *testing.B) {
 			c.AwaitHealthy()
 			continue
 		}
-		fmt.Printf("%v: %.0f tps\n", elapsed, parseNumber(b, tpsPattern, out))
+		fmt.Printf("%v: %.0f tps, %.0f pauses so far\n", elapsed, parseNumber(b, tpsPattern, out), suspensions())
 	}
 	// A new cluster is on timeline 1, and each promotion starts the next.
 	atMost("failovers", float64(timeline(b, c.AwaitHealthy())-1), 0)
+	atMost("pauses of reads", suspensions(), 0)
 	atMost("etcd elections", float64(c.settledRaftTerm()-firstTerm), 0)
 	atMost("aborted runs of pgbench", float64(aborted), 0)
 }
@@ -120,6 +161,7 @@ func (c *cluster) pgbench(r route, args ...string) (string, error) {
 }
 
 var (
-	tpsPattern     = regexp.MustCompile(`(?m)^tps = ([0-9.]+)`)
-	latencyPattern = regexp.MustCompile(`(?m)^latency average = ([0-9.]+) ms`)
+	tpsPattern         = regexp.MustCompile(`(?m)^tps = ([0-9.]+)`)
+	suspensionsPattern = regexp.MustCompile(`(?m)^pgregent_session_suspensions_total\{.*\} ([0-9]+)`)
+	latencyPattern     = regexp.MustCompile(`(?m)^latency average = ([0-9.]+) ms`)
 )
