@@ -223,6 +223,10 @@ func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe
 
 // Promise handles a leader's request for a promise not to replace it for the duration d (rule R18). It does not wait for the loop.
 func (n *Node) Promise(stamp lease.Stamp, d time.Duration) bool {
+	// A record that was written back may be that of a holder which this member has replaced, unless it still streams.
+	if r := n.Report(); r.Lease.IsRestored() && !r.Server.Streaming {
+		return false
+	}
 	return n.failsafe.Voter().Promise(stamp, d)
 }
 

@@ -88,7 +88,7 @@ func TestOverdueHeartbeatReadsDCS(t *testing.T) {
 
 // The poll of the leader's site runs while the loop waits for the DCS.
 func TestLeaderSiteIsPolledDuringRead(t *testing.T) {
-	all := recordFault(t, "slow-dcs c 800ms; run 31s", "cut a; cut b; run 4s")
+	all := recordFault(t, "slow-dcs c 800ms; run 30600ms", "cut a; cut b; run 4s")
 	r := firstRecord(t, all, func(r decisionRecord) bool { return r.view.Lease.HolderUnreachableFor > 0 })
 	require.True(t, r.peer("b").Polled)
 	require.False(t, r.peer("b").Reachable)

@@ -46,14 +46,18 @@ func TestIdleCost(t *testing.T) {
 		"Peers.Status":         1,            // the reachability check
 		"Disk.Save":            cycles + 1.5, // the probe, and the leader's event log
 	}
+	// The leader asks both standbys for a promise five times a second, and passes the first of each round to the guard.
+	readLease := map[string]float64{"Peers.Post": 600, "Guard.UpdateReadLease": 300 + 6.5}
+	withPolls := map[string]float64{"Peers.Status": 601}
+	maps.Copy(withPolls, readLease)
 	for name, c := range map[string]struct {
 		options  Options
 		settings string
 		limits   map[string]float64
 	}{
 		"asynchronous": {Options{WatchCache: true}, "", nil},
-		"quorum":       {Options{WatchCache: true, HeartbeatStream: true}, "synchronous_mode=quorum", nil},
-		"older leader": {Options{WatchCache: true}, "synchronous_mode=quorum", map[string]float64{"Peers.Status": 601}},
+		"quorum":       {Options{WatchCache: true, HeartbeatStream: true}, "synchronous_mode=quorum", readLease},
+		"older leader": {Options{WatchCache: true}, "synchronous_mode=quorum", withPolls},
 		// This simulated DCS does not say which key has changed, so the leader reads again after its own renewal.
 		"no watch cache": {Options{}, "", map[string]float64{"Store.Read": cycles + 6, "Controller.Observe": cycles + 6}},
 	} {
