@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -301,7 +300,7 @@ func (m *Manager) wakeSlotSyncWorker() {
 	}
 	for _, child := range pgproc.Children(postmaster) {
 		if child.HasProcessType("slotsync worker") {
-			_ = osproc.Kill(child.PID, syscall.SIGUSR1) // It may have exited.
+			_ = osproc.Kill(child.PID, osproc.SIGUSR1) // It may have exited.
 		}
 	}
 }
