@@ -15,11 +15,10 @@ import (
 	"github.com/pgregent/pgregent/problem"
 )
 
-// syncCommitExemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both
-// fields are empty, it applies to all.
-type syncCommitExemption struct{ Role, Database string }
+// settingScope is what a row of pg_db_role_setting applies to. If both fields are empty, it applies to all.
+type settingScope struct{ Role, Database string }
 
-func (e syncCommitExemption) String() string {
+func (e settingScope) String() string {
 	var parts []string
 	if e.Role != "" {
 		parts = append(parts, "role "+e.Role)
@@ -33,8 +32,8 @@ func (e syncCommitExemption) String() string {
 	return strings.Join(parts, " in ")
 }
 
-// resetSQL returns the statement that removes the exemption.
-func (e syncCommitExemption) resetSQL() string {
+// resetSQL returns the statement that removes a parameter from the row.
+func (e settingScope) resetSQL(parameter string) string {
 	object := "ROLE ALL"
 	switch {
 	case e.Role != "" && e.Database != "":
@@ -44,7 +43,7 @@ func (e syncCommitExemption) resetSQL() string {
 	case e.Database != "":
 		object = "DATABASE " + pgsql.QuoteIdent(e.Database)
 	}
-	return "ALTER " + object + " RESET synchronous_commit"
+	return "ALTER " + object + " RESET " + parameter
 }
 
 // maxListedExemptions is the maximum number of exemptions that a message lists.
@@ -72,7 +71,7 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 		var names, resets []string
 		for _, e := range all[:min(len(all), maxListedExemptions)] {
 			names = append(names, e.String())
-			resets = append(resets, e.resetSQL())
+			resets = append(resets, e.resetSQL("synchronous_commit"))
 		}
 		if more := len(all) - maxListedExemptions; more > 0 {
 			names = append(names, fmt.Sprintf("%d more", more))
@@ -88,16 +87,23 @@ func (r statusRow) durabilityProblems() []problem.Problem {
 }
 
 // loggingProblems reports the log settings in effect that defeat the commit hold. Configure rejects them, but does not see those
-// in files that the operator maintains.
+// in files that the operator maintains, nor those of roles and databases.
 func (s *Server) loggingProblems(row statusRow) []problem.Problem {
 	why := pgconf.WhyWarningsAreNotLogged(row.LogMinMessages, row.LogDestination)
+	remedy := "correct the parameter with `pgregent edit-config -p`, and remove any value from ALTER SYSTEM"
+	for _, level := range row.LogLevels {
+		if own := pgconf.WhyWarningsAreNotLogged(level.Value, "stderr"); own != "" {
+			why = "for " + level.String() + ", " + own
+			remedy = "run `" + level.resetSQL("log_min_messages") + "` on the primary"
+		}
+	}
 	if conf := s.conf.LastApplied(); why == "" || conf == nil || !conf.Settings().LogWarnings {
 		return nil
 	}
 	return []problem.Problem{{
 		Code:   problemcode.CommitHoldDefeated,
 		Cause:  why + "; a commit whose wait for a standby is canceled is reported as successful, and a failover can lose it",
-		Remedy: "correct the parameter with `pgregent edit-config -p`, and remove any value from ALTER SYSTEM",
+		Remedy: remedy,
 	}}
 }
 

@@ -75,7 +75,7 @@ func TestWriteBlockers(t *testing.T) {
 }
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
-	all := []syncCommitExemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
+	all := []settingScope{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
 	text := statusRow{Exempt: all}.durabilityProblems()[0].Cause
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
@@ -102,6 +102,10 @@ func TestLogSettingsThatDefeatTheCommitHold(t *testing.T) {
 		return problem.Find(r.Observe(t.Context()).Problems, problemcode.CommitHoldDefeated).Code != ""
 	}
 	require.False(t, isReported())
+	r.sql("ALTER DATABASE template1 SET log_min_messages = error")
+	require.Eventually(t, isReported, time.Minute, 20*time.Millisecond)
+	r.sql(strings.Split(problem.Find(r.Observe(t.Context()).Problems, problemcode.CommitHoldDefeated).Remedy, "`")[1])
+	require.Eventually(t, func() bool { return !isReported() }, time.Minute, 20*time.Millisecond)
 	r.sql("ALTER SYSTEM SET log_min_messages = fatal")
 	r.sql("SELECT pg_reload_conf()")
 	require.Eventually(t, isReported, time.Minute, 20*time.Millisecond)

@@ -52,6 +52,9 @@ const statusSQL = `SELECT json_build_object(
 		'Role', CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END,
 		'Database', (SELECT datname FROM pg_database WHERE oid = setdatabase)) ORDER BY setdatabase, setrole) FROM pg_db_role_setting
 		WHERE lower(setconfig::text)::text[] && '{synchronous_commit=off,synchronous_commit=local,synchronous_commit=false,synchronous_commit=no,synchronous_commit=0}') END,
+	'log_levels', CASE WHEN NOT r.rec THEN (SELECT json_agg(json_build_object('Value', split_part(setting, '=', 2),
+		'Role', CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END, 'Database', (SELECT datname FROM pg_database WHERE oid = setdatabase))
+		ORDER BY setdatabase, setrole) FROM pg_db_role_setting, unnest(setconfig) setting WHERE starts_with(setting, 'log_min_messages=')) END,
 	'active_subscriptions', (SELECT count(DISTINCT subid) FROM pg_stat_get_subscription(NULL)),
 	'subscription_ids', (SELECT sum(DISTINCT subid::bigint) FROM pg_stat_get_subscription(NULL)),
 	'recovery', r.rec,
@@ -91,11 +94,15 @@ type statusRow struct {
 	// SubscriptionIDs is the sum of their OIDs, which also changes if one replaces another.
 	SubscriptionIDs int64 `json:"subscription_ids"`
 
-	Fsync          string                `json:"fsync"`
-	FullPageWrites string                `json:"full_page_writes"`
-	LogMinMessages string                `json:"log_min_messages"`
-	LogDestination string                `json:"log_destination"`
-	Exempt         []syncCommitExemption `json:"exempt"` // set only on a primary with synchronous standbys
+	Fsync          string         `json:"fsync"`
+	FullPageWrites string         `json:"full_page_writes"`
+	LogMinMessages string         `json:"log_min_messages"`
+	LogDestination string         `json:"log_destination"`
+	Exempt         []settingScope `json:"exempt"` // set only on a primary with synchronous standbys
+	LogLevels      []struct {     // the log_min_messages of roles and databases, on a primary
+		settingScope
+		Value string
+	} `json:"log_levels"`
 }
 
 // fillStatus copies the row into st.
