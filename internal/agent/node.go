@@ -113,8 +113,6 @@ type Node struct {
 	bootstrap    bootstrap
 	dataReplaced bool // an operator has restored or upgraded the local data; see detectRestoredOrUpgradedData
 
-	suspendedAt time.Duration // when the read lease last lapsed
-
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested
 	storeClosed     bool          // the node is stopping because its store was closed

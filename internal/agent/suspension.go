@@ -10,17 +10,6 @@ import (
 // recordReadLease publishes whether the guard has suspended the primary's sessions because its read lease has lapsed (rule R18).
 // It does not wait for the loop, which is usually blocked on the DCS then.
 func (n *Node) recordReadLease(lapsed bool) {
-	now := n.host.Now()
-	switch wasLapsed := n.publisher.isSuspended; {
-	case lapsed == wasLapsed:
-		return
-	case lapsed:
-		n.suspendedAt = now
-		n.counters["session_suspensions_total"]++
-		n.log.Warn("suspended client sessions because the standbys may have replaced this leader")
-	default:
-		n.log.Info("resumed client sessions", "duration", (now - n.suspendedAt).Round(time.Millisecond))
-	}
 	n.publisher.isSuspended = lapsed
 	n.report.update(func(r *api.Report) { r.Suspended = lapsed })
 	if _, isLeader := n.lease.LatestEpoch(); isLeader {
@@ -31,7 +20,7 @@ func (n *Node) recordReadLease(lapsed bool) {
 // reportSuspension reports a suspension that has lasted longer than a stall of the network or the machine would.
 func (n *Node) reportSuspension() {
 	cause := ""
-	if _, isLeader := n.lease.LatestEpoch(); isLeader && n.publisher.isSuspended && n.host.Now()-n.suspendedAt > time.Second {
+	if _, isLeader := n.lease.LatestEpoch(); isLeader && n.guard.SuspendedFor() > time.Second {
 		cause = "client sessions are suspended, because this leader cannot rule out that its standbys have replaced it"
 	}
 	n.problems.Set(problemcode.SessionsSuspended, cause, "restore this member's connection to the standbys or to the DCS")

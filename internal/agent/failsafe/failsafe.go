@@ -317,6 +317,10 @@ func (f *Mode) requestGrant(ctx context.Context, member, url string, q lease.Gra
 // extendDeadlineOnQuorum extends the deadline, once per round, when the round has a quorum. The extension takes effect
 // only when the guard has it.
 func (f *Mode) extendDeadlineOnQuorum(ctx context.Context, r *lease.GrantRound) {
+	// Grants do not exclude an early failover, so they cannot end a suspension of the sessions. The fence does, and clients get errors.
+	if f.guard.SuspendedFor() > f.config.TTL {
+		return
+	}
 	deadline := f.lease.FinishGrantRound(r)
 	if deadline == 0 {
 		return

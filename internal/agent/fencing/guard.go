@@ -32,7 +32,9 @@ type Guard struct {
 	guardapi.State
 	Err error
 
-	// OnReadLease is called with ReadLease.Lapsed as soon as that is known, also during an HA cycle. Set it before Connect.
+	isLapsed bool // ReadLease.Lapsed, including the events since State was read
+	lapsedAt time.Duration
+	// OnReadLease is called when the read lease lapses or is valid again, also during an HA cycle. Set it before Connect.
 	OnReadLease func(lapsed bool)
 }
 
@@ -97,7 +99,7 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 				g.writeTracker.RecordCleanExit()
 			}
 			if e.Kind == guardapi.EventReadLease {
-				g.OnReadLease(e.Lapsed)
+				g.recordReadLease(e.Lapsed)
 			}
 			if e.Kind == guardapi.EventGuardLost {
 				g.killUnguardedProcesses() // Kill the processes now, because the loop may be blocked on the DCS.
@@ -109,6 +111,29 @@ func (g *Guard) attach(runCtx context.Context, client guardapi.Client, onEvent f
 			})
 		})
 	})
+}
+
+func (g *Guard) recordReadLease(lapsed bool) {
+	if lapsed == g.isLapsed {
+		return
+	}
+	if lapsed {
+		g.lapsedAt = g.Host.Now()
+		g.Counters["session_suspensions_total"]++
+		g.Log.Warn("suspended client sessions because the standbys may have replaced this leader")
+	} else {
+		g.Log.Info("resumed client sessions", "duration", g.SuspendedFor().Round(time.Millisecond))
+	}
+	g.isLapsed = lapsed
+	g.OnReadLease(lapsed)
+}
+
+// SuspendedFor returns how long ago the read lease has lapsed, or 0 if it is valid.
+func (g *Guard) SuspendedFor() time.Duration {
+	if !g.isLapsed {
+		return 0
+	}
+	return g.Host.Now() - g.lapsedAt
 }
 
 // killUnguardedProcesses kills the processes that a dead guard has left. The kernel signals the postmaster, but that
@@ -180,7 +205,7 @@ func (g *Guard) RefreshState(ctx context.Context, onEvent func(guardapi.Event)) 
 		g.logFenceMechanisms(st)
 	}
 	g.State = st
-	g.OnReadLease(st.ReadLease.Lapsed)
+	g.recordReadLease(st.ReadLease.Lapsed)
 	return other
 }
 

@@ -83,7 +83,9 @@ func (m *Manager) refresh() {
 	// Quorum+1 voters must disconnect, so all but Quorum of them must promise. A voter without a member key has no address.
 	m.promisers = guardapi.Promisers{Needed: max(len(key.Standbys)-key.Quorum, 0), URLs: map[string]string{}}
 	for name, apiURL := range m.lease.MemberAPIURLs() {
-		if url, err := api.EndpointURL(apiURL, promise.Path); err == nil && key.IsVoter(name) {
+		// A standby that is stopping may take the DCS's majority with it, so the pin must not wait until its promises have ended.
+		standby, _ := m.Store.Member(name)
+		if url, err := api.EndpointURL(apiURL, promise.Path); err == nil && key.IsVoter(name) && !standby.Stopping {
 			m.promisers.URLs[name] = url
 		}
 	}

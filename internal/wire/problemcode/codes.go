@@ -17,7 +17,7 @@ var (
 	NoReadLease = define("no_read_lease", warning)
 
 	// The leader reaches neither its synchronous standbys nor the DCS, or the standbys are replacing it. Its clients wait.
-	// Remedy: Restore the network. The suspension ends with the leader's lease at the latest.
+	// Remedy: Restore the network. The leader is fenced after two `ttl` at the latest.
 	SessionsSuspended = define("sessions_suspended", critical)
 
 	// `commit_hold` is on, but this member's server runs without it. If a client cancels a commit's wait for a standby, PostgreSQL

@@ -206,6 +206,9 @@ func (n *Node) describe() string {
 	}
 	if g := n.guard; g != nil && g.hasOpenEpoch() && !g.dead {
 		parts = append(parts, fmt.Sprintf("epoch %d for %.1fs", g.epoch(), (g.deadline()-n.clock()).Seconds()))
+		if g.rules.State().ReadLease.Lapsed {
+			parts = append(parts, "suspended")
+		}
 	}
 	if !n.AgentRunning() {
 		parts = append(parts, "no agent")
