@@ -103,6 +103,8 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 			missing = append(missing, step.name)
 		case err != nil:
 			errs = append(errs, fmt.Errorf("reconcile slot %s: %w", step.name, err))
+		case step.action == slotDrop:
+			delete(v.existing, step.name)
 		case step.action == slotCopy:
 			missing = append(missing, step.name)
 		}
