@@ -99,6 +99,7 @@ func TestCheckProbes(t *testing.T) {
 	}
 	expect(check.Critical, "the commit timed out")
 	expect(check.Critical, "the commit of an earlier check is still waiting") // The guard holds it, so another one would pile up.
+	require.NotContains(t, run().Text(), "process_suspended")
 	for _, standby := range sessions[1:] {
 		exec(standby, "SELECT pg_wal_replay_resume()")
 	}

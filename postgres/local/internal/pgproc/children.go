@@ -3,6 +3,7 @@ package pgproc
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,6 +50,15 @@ func (c Child) OpenDeletedFiles() (paths []string) {
 // HasProcessType reports whether the process title names one of the given process types.
 func (c Child) HasProcessType(types ...string) bool {
 	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.Title+" ", ": "+name+" ") })
+}
+
+// sessionTitle matches the client's address in the title of a session, and the title of a worker whose commit waits for a standby.
+var sessionTitle = regexp.MustCompile(` \[local\] |\(\d+\) | waiting for [0-9A-F]+/`)
+
+// MayBeStoppedByGuard reports whether the process is of a kind that the guard stops, to hold its commit or while the read lease has
+// lapsed.
+func (c Child) MayBeStoppedByGuard() bool {
+	return sessionTitle.MatchString(c.Title+" ") && !c.HasProcessType("walsender")
 }
 
 // IsStoppedBySignal reports whether the process is currently stopped by a signal.

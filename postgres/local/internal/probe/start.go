@@ -120,7 +120,7 @@ func (p prober) checkFilesNeededForRecovery(ctx context.Context, dir *datadir.Di
 // its startup process, for example, keeps acknowledging commits and cannot be promoted.
 func checkSuspendedProcesses(ctx context.Context, dir *datadir.Dir) feature.ProbeResult {
 	suspended, ok := fsutil.RunOrAbandon(ctx, func() []pgproc.Child {
-		return slices.DeleteFunc(dir.ServerProcesses(), func(c pgproc.Child) bool { return !c.IsStoppedBySignal() })
+		return slices.DeleteFunc(dir.ServerProcesses(), func(c pgproc.Child) bool { return !c.IsStoppedBySignal() || c.MayBeStoppedByGuard() })
 	})
 	switch {
 	case !ok:
