@@ -255,8 +255,8 @@ type Command struct {
 	Log  string // file that standard output and error are appended to; empty: inherited from the guard
 	// Primary reports that standby.signal may still exist, and must be removed just before the start. The guard does that.
 	Primary bool
-	// AgentRole is the role with which the Controller connects. Its sessions from this machine keep running while the guard has
-	// suspended those of clients.
+	// AgentRole is the role with which the Controller connects. Those of its sessions whose application_name begins with the word
+	// pgregent keep running while the guard has suspended the clients.
 	AgentRole string
 }
 

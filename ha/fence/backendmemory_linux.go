@@ -11,30 +11,31 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
-// syncWaitReader tells whether a backend waits for synchronous standbys. It asks PostgreSQL's own queue, which the walsenders
-// update even while the backend is stopped. So it needs no SQL and no agent, and it is right for every value of
-// synchronous_standby_names and synchronous_commit.
+// backendReader reads the state of a backend from its memory. That needs no SQL and no agent, and works while the backend is stopped.
 //
-// It holds the addresses of two variables that PostgreSQL exports to extensions. All processes of a server share them.
-type syncWaitReader struct {
+// It holds the addresses of variables that PostgreSQL exports to extensions. All processes of a server share them.
+type backendReader struct {
 	myProc         uintptr // MyProc: points to the backend's PGPROC in shared memory
+	myProcPort     uintptr // MyProcPort: points to the backend's Port, which describes its connection
 	xactLastRecEnd uintptr // XactLastRecEnd: the end of the backend's last WAL record, which is what a commit waits for
 }
 
-// newSyncWaitReader reads the executable of a postmaster, so it can block on the disk.
-func newSyncWaitReader(postmaster int) (*syncWaitReader, error) {
+// newBackendReader reads the executable of a postmaster, so it can block on the disk.
+func newBackendReader(postmaster int) (*backendReader, error) {
 	executable, err := elf.Open(osproc.ProcPath(postmaster, "exe"))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = executable.Close() }()
 	symbols, _ := executable.DynamicSymbols() // A static executable has none.
-	var r syncWaitReader
+	var r backendReader
 	shift := entryPoint(postmaster) - uintptr(executable.Entry)
 	for _, s := range symbols {
 		switch s.Name {
 		case "MyProc":
 			r.myProc = shift + uintptr(s.Value)
+		case "MyProcPort":
+			r.myProcPort = shift + uintptr(s.Value)
 		case "XactLastRecEnd":
 			r.xactLastRecEnd = shift + uintptr(s.Value)
 		}
@@ -61,12 +62,14 @@ func entryPoint(pid int) uintptr {
 
 const (
 	maxPGPROCSize  = 1024 // of all supported versions
+	portPrefixSize = 512  // the part of a Port that has the fields of the startup packet
 	syncRepWaiting = 1    // SYNC_REP_WAITING in syncrep.h
 )
 
-// isWaiting reports whether a process is in the queue of SyncRepWaitForLSN. Its PGPROC then has the fields waitLSN and
-// syncRepState next to each other. Their offset varies with the version and the build, so they are found by their values.
-func (r *syncWaitReader) isWaiting(pid int) (bool, error) {
+// isWaiting reports whether a process is in the queue of SyncRepWaitForLSN, which the walsenders update. It is thus right for every
+// value of synchronous_standby_names and synchronous_commit. The process's PGPROC then has the fields waitLSN and syncRepState next to
+// each other. Their offset varies with the version and the build, so they are found by their values.
+func (r *backendReader) isWaiting(pid int) (bool, error) {
 	var lsn, address [8]byte
 	if err := readMemory(pid, r.xactLastRecEnd, lsn[:]); err != nil || lsn == [8]byte{} {
 		return false, err
@@ -77,6 +80,28 @@ func (r *syncWaitReader) isWaiting(pid int) (bool, error) {
 	var proc [maxPGPROCSize]byte
 	err := readMemory(pid, uintptr(binary.NativeEndian.Uint64(address[:])), proc[:])
 	return bytes.Contains(proc[:], binary.NativeEndian.AppendUint32(lsn[:], syncRepWaiting)), err
+}
+
+// isAgentSession reports whether a backend's startup packet has named the role, and an application_name whose first word is pgregent.
+// That is known before the login. In a Port, application_name is the third pointer after user_name.
+func (r *backendReader) isAgentSession(pid int, role string) bool {
+	var port [portPrefixSize]byte
+	follow := func(pointer, into []byte) bool {
+		return readMemory(pid, uintptr(binary.NativeEndian.Uint64(pointer)), into) == nil
+	}
+	if readMemory(pid, r.myProcPort, port[:8]) != nil || !follow(port[:8], port[:]) {
+		return false
+	}
+	pointsTo := func(pointer []byte, prefix string) bool {
+		text := make([]byte, len(prefix))
+		return follow(pointer, text) && string(text) == prefix
+	}
+	for fields := port[:]; len(fields) >= 4*8; fields = fields[8:] {
+		if name := fields[3*8:]; pointsTo(fields, role+"\x00") && (pointsTo(name, "pgregent\x00") || pointsTo(name, "pgregent ")) {
+			return true
+		}
+	}
+	return false
 }
 
 // readMemory copies from another process. It needs no file descriptor, so it works when those are exhausted.

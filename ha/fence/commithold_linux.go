@@ -32,7 +32,7 @@ type commitHold struct {
 	report     func(problem error) // says whether the hold works
 
 	// Only handleLogWrite sets these fields.
-	reader     *syncWaitReader
+	reader     *backendReader
 	executable string // the postmaster's executable at the last attempt to create reader
 
 	mu         sync.Mutex
@@ -73,7 +73,7 @@ func (h *commitHold) handleLogWrite(w logWrite) {
 	if h.reader == nil && executablePath(h.postmaster) != h.executable {
 		var err error
 		h.executable = executablePath(h.postmaster)
-		h.reader, err = newSyncWaitReader(h.postmaster)
+		h.reader, err = newBackendReader(h.postmaster)
 		h.report(err)
 	}
 	pid, isWaiting := int(w.pid), false

@@ -221,6 +221,7 @@ func (g *guard) onProcessExited(pid int, status syscall.WaitStatus) {
 func (g *guard) onServerGone() {
 	g.suspension.cancel()
 	g.suspension = nil
+	g.backendReader = nil
 	g.cancelFastShutdown()
 	g.closeAdoptedPostmaster()
 	g.commitHold.setPaused(false) // Its goroutines end once they may continue their backends.

@@ -1,6 +1,8 @@
 package fence
 
 import (
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,7 +16,7 @@ const freezeScanInterval = 10 * time.Millisecond
 
 // sessionFreezer tracks the sessions that were sent SIGSTOP and can no longer respond to clients.
 type sessionFreezer struct {
-	spare func(title string) bool // selects sessions that keep running; optional
+	spare func(pid int, title string) bool // selects sessions that keep running; optional
 
 	mu                    sync.Mutex
 	frozenPIDs            map[int]bool
@@ -50,7 +52,7 @@ func (f *sessionFreezer) freezeNewSessions(postmaster int) {
 		if f.isFrozen(pid) {
 			continue
 		}
-		if title := osproc.ReadProc(pid, "cmdline"); isClientBackend(title) && (f.spare == nil || !f.spare(title)) {
+		if title := osproc.ReadProc(pid, "cmdline"); isClientBackend(title) && (f.spare == nil || !f.spare(pid, title)) {
 			f.freezeProcess(pid)
 		}
 	}
@@ -60,6 +62,14 @@ func (f *sessionFreezer) isFrozen(pid int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.frozenPIDs[pid]
+}
+
+// haveAllStopped reports whether every session that was sent SIGSTOP has stopped or exited.
+func (f *sessionFreezer) haveAllStopped() bool {
+	f.mu.Lock()
+	pids := slices.Collect(maps.Keys(f.frozenPIDs))
+	f.mu.Unlock()
+	return !slices.ContainsFunc(pids, func(pid int) bool { return strings.ContainsAny(osproc.ReadStat(pid).State, "RSD") })
 }
 
 func (f *sessionFreezer) freezeProcess(pid int) {

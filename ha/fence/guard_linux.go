@@ -93,11 +93,12 @@ type guard struct {
 	cgroupSequence       int
 	admission            *clientFirewall
 	watchdog             *watchdog
-	freezer              *sessionFreezer // non-nil while sessions are being frozen
-	fastShutdown         *fastShutdown   // the latest request to the running server; nil if there is none
-	commitHold           *commitHold     // nil unless the running server was started with one
-	suspension           *suspension     // non-nil from a lapse of the read lease until the sessions resume or exit
-	agentRole            string          // see guardapi.StartRequest
+	freezer              *sessionFreezer                // non-nil while sessions are being frozen
+	fastShutdown         *fastShutdown                  // the latest request to the running server; nil if there is none
+	commitHold           *commitHold                    // nil unless the running server was started with one
+	suspension           *suspension                    // non-nil from a lapse of the read lease until the sessions resume or exit
+	agentRole            string                         // see guardapi.StartRequest
+	backendReader        func() (*backendReader, error) // for suspensions; nil until the running server needs a read lease
 	promiseClient        *promiseClient
 	killedPIDs           map[int]bool       // processes that were sent SIGKILL
 	adoptedPostmaster    *adoptedPostmaster // the postmaster, when it is not a child

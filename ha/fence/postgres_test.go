@@ -91,7 +91,7 @@ func (d *database) connect(over string) *pgx.Conn {
 		var err error
 		c, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		conn, err = pgx.Connect(c, fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres sslmode=disable", host,
+		conn, err = pgx.Connect(c, fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres sslmode=disable application_name=pgregent", host,
 			d.port))
 		return err == nil
 	}, 20*time.Second, 5*time.Millisecond)

@@ -1,12 +1,11 @@
 package fence
 
 import (
-	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 // The methods do nothing on a nil suspension.
 type suspension struct {
 	sessions *sessionFreezer
+	isGated  atomic.Bool // no new session can pass gateLogins
 	ended    chan struct{}
 	end      func()
 }
@@ -31,12 +31,16 @@ const suspensionScanInterval = time.Millisecond
 // reconcileSuspension suspends or resumes the sessions according to the read lease.
 func (g *guard) reconcileSuspension() {
 	s := g.rules.State()
+	if (s.ReadLease.Enforced || s.ReadLease.Lapsed) && s.Postmaster.Running && s.Postmaster.Primary && g.backendReader == nil {
+		g.backendReader = sync.OnceValues(func() (*backendReader, error) { return newBackendReader(s.Postmaster.PID) })
+		go g.backendReader() //nolint:errcheck // This only saves a suspension the time to read the executable.
+	}
 	// A fast shutdown terminates the sessions, and has to continue them for that.
 	mustSuspend := s.ReadLease.Lapsed && s.Postmaster.Running && s.Postmaster.Primary && g.fastShutdown == nil
 	switch isStopping := g.rules.IsFencing() || s.Postmaster.Stopping; {
 	case mustSuspend && g.suspension == nil:
 		g.commitHold.setPaused(true)
-		g.suspension = suspendSessions(s.Postmaster.PID, g.dataDir, g.agentRole)
+		g.suspension = suspendSessions(s.Postmaster.PID, g.dataDir, g.agentRole, g.backendReader)
 	case !s.ReadLease.Lapsed && g.suspension != nil && !isStopping:
 		g.suspension.resume()
 		g.suspension = nil
@@ -46,11 +50,21 @@ func (g *guard) reconcileSuspension() {
 
 // suspendSessions works in the background, because reading process titles may block on swapped-out memory, and the login gate on
 // the disk.
-func suspendSessions(postmaster int, dataDir, agentRole string) *suspension {
+func suspendSessions(postmaster int, dataDir, agentRole string, reader func() (*backendReader, error)) *suspension {
 	s := &suspension{sessions: newSessionFreezer(), ended: make(chan struct{})}
 	s.end = sync.OnceFunc(func() { close(s.ended) })
-	s.sessions.spare = func(title string) bool { return isAgentSession(title, agentRole) }
-	go s.repeat(func() { s.sessions.freezeNewSessions(postmaster) })
+	s.sessions.spare = func(pid int, title string) bool {
+		if !strings.Contains(title, ": "+agentRole+" ") {
+			return false
+		}
+		r, err := reader() // Without it, the agent waits like any client. It needs no SQL to end the suspension.
+		return err == nil && r.isAgentSession(pid, agentRole)
+	}
+	go s.repeat(func() {
+		if !s.isGated.Load() { // A scan can stop a login while it holds a lock that the agent's sessions need.
+			s.sessions.freezeNewSessions(postmaster)
+		}
+	})
 	go s.gateLogins(postmaster, dataDir)
 	return s
 }
@@ -61,23 +75,58 @@ func (s *suspension) repeat(step func()) {
 	}
 }
 
-// gateLogins keeps a new session from answering a query between two scans. Every backend opens the file below after it has set its
-// title and before it authenticates the client. A file lease makes that wait until the guard has seen the title (see "Leases" in
-// fcntl(2)). On a file system without leases, the scans remain.
+// gateLogins keeps a new session from answering a query between two scans. Every backend opens the two files below, after it has set
+// its title and before it authenticates the client. A file lease makes that wait until the guard has seen the title (see "Leases" in
+// fcntl(2)). The gates work like an airlock: a client that slips through one along with a session of the agent waits at the other.
+// Without both, as on a file system without leases, the scans go on.
 func (s *suspension) gateLogins(postmaster int, dataDir string) {
-	fd, err := unix.Open(filepath.Join(dataDir, "global", "pg_filenode.map"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return
+	var gates []*loginGate
+	for _, name := range []string{"pg_internal.init", "pg_filenode.map"} { // The inner gate has precedence.
+		if fd, err := unix.Open(filepath.Join(dataDir, "global", name), unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
+			defer func() { _ = unix.Close(fd) }()
+			gates = append(gates, &loginGate{fd: uintptr(fd)})
+		}
 	}
-	defer func() { _ = unix.Close(fd) }()
 	s.repeat(func() {
-		if lease, _ := unix.FcntlInt(uintptr(fd), unix.F_GETLEASE, 0); lease == unix.F_WRLCK {
-			return // No process is waiting.
+		if slices.ContainsFunc(gates, func(g *loginGate) bool { return !g.tryClose() }) {
+			return
+		}
+		awaited := slices.IndexFunc(gates, (*loginGate).isAwaited)
+		if awaited < 0 && s.isGated.Load() {
+			return
 		}
 		s.sessions.freezeNewSessions(postmaster)
-		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_UNLCK)
-		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_WRLCK) // It fails while a process that was waiting has the file open.
+		s.isGated.Store(len(gates) == 2)
+		// A session that has not acted on its SIGSTOP yet would stop with the file open, and the gate could not be closed again.
+		if awaited >= 0 && s.sessions.haveAllStopped() {
+			gates[awaited].open()
+		}
 	})
+}
+
+// loginGate is a file that no process can open while the gate is closed.
+type loginGate struct {
+	fd       uintptr
+	isClosed bool
+}
+
+// tryClose fails while a process has the file open.
+func (g *loginGate) tryClose() bool {
+	if !g.isClosed {
+		_, err := unix.FcntlInt(g.fd, unix.F_SETLEASE, unix.F_WRLCK)
+		g.isClosed = err == nil
+	}
+	return g.isClosed
+}
+
+func (g *loginGate) isAwaited() bool {
+	lease, _ := unix.FcntlInt(g.fd, unix.F_GETLEASE, 0)
+	return lease != unix.F_WRLCK
+}
+
+func (g *loginGate) open() {
+	_, _ = unix.FcntlInt(g.fd, unix.F_SETLEASE, unix.F_UNLCK)
+	g.isClosed = false
 }
 
 // cancel ends the suspension and returns the sessions, which stay stopped.
@@ -93,24 +142,4 @@ func (s *suspension) resume() {
 	for pid := range s.cancel() {
 		_ = syscall.Kill(pid, syscall.SIGCONT)
 	}
-}
-
-// isAgentSession reports whether a title of the form "postgres: CLUSTER: ROLE DATABASE HOST(PORT) ACTIVITY" is that of a session
-// of the agent's role from this machine.
-func isAgentSession(title, role string) bool {
-	_, rest, isRole := strings.Cut(title, ": "+role+" ")
-	if !isRole || role == "" {
-		return false
-	}
-	_, client, _ := strings.Cut(rest, " ")
-	host, _, _ := strings.Cut(client, "(")
-	if strings.HasPrefix(client, "[local] ") || host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	if err != nil || ip.IsLoopback() {
-		return err == nil
-	}
-	local, _ := net.InterfaceAddrs()
-	return slices.ContainsFunc(local, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") })
 }

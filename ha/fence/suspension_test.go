@@ -20,6 +20,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/core/lease"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/internal/wire/guardapi"
 	"github.com/pgregent/pgregent/internal/wire/promise"
 )
@@ -29,7 +30,13 @@ import (
 //
 //make:alone
 func TestSuspension(t *testing.T) {
-	p := &isolatedPrimary{database: newDatabase(t, "cluster_name=demo")}
+	for _, version := range pgtest.Versions() {
+		t.Run(version, func(t *testing.T) { testSuspension(t, version) })
+	}
+}
+
+func testSuspension(t *testing.T, version string) {
+	p := &isolatedPrimary{database: newDatabaseOf(t, version, "cluster_name=demo")}
 	p.guard, _, _ = openFor(t, p.data, fence.Options{}, time.Hour)
 	start := p.start(true, 1)
 	start.AgentRole = "postgres"
@@ -37,6 +44,7 @@ func TestSuspension(t *testing.T) {
 	require.NoError(t, err)
 	p.admin = p.connect("socket")
 	p.exec("CREATE ROLE app LOGIN")
+	p.exec("CREATE DATABASE pgregent")
 
 	var promises atomic.Bool
 	nonce := state(t, p.guard).Nonce
@@ -47,11 +55,18 @@ func TestSuspension(t *testing.T) {
 	}))
 	defer standby.Close()
 
-	dsn := fmt.Sprintf("host=127.0.0.1 port=%d user=app dbname=postgres sslmode=disable", p.port)
+	// Each of these resembles a session of the agent in all but one respect.
+	dsn := func(i int) string {
+		return fmt.Sprintf("host=127.0.0.1 port=%d sslmode=disable ", p.port) + []string{
+			"user=postgres dbname=postgres application_name=psql",
+			"user=postgres dbname=pgregent",
+			"user=app dbname=postgres application_name=pgregent",
+		}[i%3]
+	}
 	var answers atomic.Int32
 	var clients sync.WaitGroup
 	lapse := func() (standing *pgx.Conn) {
-		standing, err := pgx.Connect(ctx(t), dsn)
+		standing, err := pgx.Connect(ctx(t), dsn(0))
 		require.NoError(t, err)
 		promises.Store(false)
 		require.NoError(t, p.guard.UpdateReadLease(ctx(t), guardapi.ReadLeaseUpdate{Epoch: 1, Duration: time.Second,
@@ -72,7 +87,7 @@ func TestSuspension(t *testing.T) {
 	const logins = 20
 	for i := range logins {
 		clients.Go(func() {
-			if conn, err := pgx.Connect(t.Context(), dsn); err == nil {
+			if conn, err := pgx.Connect(t.Context(), dsn(i)); err == nil {
 				query(conn)
 			}
 		})

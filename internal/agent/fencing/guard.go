@@ -121,7 +121,7 @@ func (g *Guard) recordReadLease(lapsed bool) {
 		g.lapsedAt = g.Host.Now()
 		g.Counters["session_suspensions_total"]++
 		g.Log.Warn("suspended client sessions because the standbys may have replaced this leader")
-	} else {
+	} else if g.Postmaster.Running && g.Postmaster.Primary { // Otherwise a new epoch has begun.
 		g.Log.Info("resumed client sessions", "duration", g.SuspendedFor().Round(time.Millisecond))
 	}
 	g.isLapsed = lapsed

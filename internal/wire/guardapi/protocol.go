@@ -13,7 +13,7 @@ type StartRequest struct {
 	Epoch   uint64 `json:"epoch"`
 	// CommitHold keeps a commit waiting for its standbys after the wait was canceled. The server then runs with no_new_privs.
 	CommitHold bool `json:"commit_hold,omitempty"`
-	// AgentRole is the role whose local sessions keep running when the read lease has lapsed.
+	// AgentRole is the role of the agent's sessions, which keep running when the read lease has lapsed.
 	AgentRole string `json:"agent_role,omitempty"`
 }
 
