@@ -159,6 +159,7 @@ func callAsMember(c *client) {
 		c.expect(200, "pg2", line, fmt.Sprintf(request, "pg2"))
 		c.expect(409, "pg2", line, fmt.Sprintf(request, "pg3"))
 	}
+	c.expect(200, "pg2", "POST /promise", `{"to": "pg2", "epoch": 1, "counter": 1, "duration": 1, "sent_at": 1, "signature": "00"}`)
 	c.expect(500, "pg2", "POST /failsafe", `{"name": "pg9", "conn_url": "postgres://pg9", "api_url": "http://pg9", "slots": {"a": 1}}`)
 	c.expect(200, "pg2", "POST /prewarm", `{"scope": "test", "leader": "pg1", "seconds": 5, "throttled": true, "pages": "AAAA"}`)
 	c.expect(503, "pg2", "POST /wal", `{"scope": "test", "leader": "pg9", "timeline": 1, "from": "0/0", "to": "0/3", "data": "AAAA", `+

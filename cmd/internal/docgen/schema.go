@@ -45,6 +45,8 @@ var schemaNames = map[string]string{
 	"postgres.Warmth":          "PrewarmResult",
 	"failsaferpc.Request":      "FailsafeRequest",
 	"failsaferpc.Response":     "FailsafeResponse",
+	"promise.Request":          "PromiseRequest",
+	"promise.Response":         "PromiseResponse",
 }
 
 // anyFieldTypes holds values of the types that a field of type any can have, by type and field.
