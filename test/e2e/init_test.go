@@ -315,6 +315,10 @@ func TestInitAdopt(t *testing.T) {
 	_, err = pg1.Command(adopt...)
 	require.ErrorContains(t, err, "ssl_cert_file is set with ALTER SYSTEM")
 	psql("ALTER SYSTEM RESET ssl_cert_file")
+	psql("ALTER SYSTEM SET archive_command = 'sudo cp %p /archive'")
+	_, err = pg1.Command(adopt...)
+	require.ErrorContains(t, err, "commit_hold does not work with sudo in archive_command")
+	psql("ALTER SYSTEM RESET archive_command")
 
 	// The first run is interrupted before its commit point, and the second one after it.
 	pg1.Run(adopt...)

@@ -196,6 +196,24 @@ var adoptionChecks = []struct{ query, problem string }{
 		"%s depends on a path of this machine; remove it, or move the included file into the data directory"},
 }
 
+// commitHoldConflictsSQL lists what the server uses that no_new_privs would break, or that hides the warning which the hold acts on.
+const commitHoldConflictsSQL = `SELECT 'PAM in pg_hba.conf' FROM pg_hba_file_rules WHERE auth_method = 'pam'
+	UNION SELECT 'sudo in ' || name FROM pg_file_settings WHERE applied AND name ~* '_command$' AND setting ~ '\msudo\M'
+	UNION SELECT name || ' = ' || setting FROM pg_settings WHERE name = 'log_destination' AND setting !~* 'stderr|csvlog|jsonlog'
+		OR name = 'log_min_messages' AND setting IN ('error', 'log', 'fatal', 'panic') ORDER BY 1`
+
+// checkCommitHold refuses a server whose logins or archiving would stop working under commit_hold, or on which that would not work.
+func (s *standaloneServer) checkCommitHold(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	rows, err := ctl.QueryStrings(ctx, s.conn, commitHoldConflictsSQL)
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	return fmt.Errorf("cannot adopt %s: commit_hold does not work with %s; change that, or add `--set commit_hold=false` and accept "+
+		"that a failover can lose a commit whose client has canceled it", s.dataDir, strings.Join(slices.Concat(rows...), ", "))
+}
+
 func (s *standaloneServer) checkSettings(ctx context.Context) error {
 	for _, check := range adoptionChecks {
 		rows, err := ctl.QueryStrings(ctx, s.conn, check.query)

@@ -143,6 +143,11 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	if err := applySetFlags(file.Bootstrap, &file.Protected, o.Set); err != nil {
 		return err
 	}
+	if server != nil && dynconfig.Parse(file.Bootstrap).CommitHold {
+		if err := server.checkCommitHold(ctx); err != nil {
+			return err
+		}
+	}
 	if err := join.CheckPortsAvailable(self, services); err != nil {
 		return err
 	}
