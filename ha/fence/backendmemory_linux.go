@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"debug/elf"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"golang.org/x/sys/unix"
@@ -104,10 +105,20 @@ func (r *backendReader) isAgentSession(pid int, role string) bool {
 	return false
 }
 
-// readMemory copies from another process. It needs no file descriptor, so it works when those are exhausted.
+// readMemory copies from another process. The system call is faster than the file and needs no descriptor, but the seccomp profiles of
+// some container runtimes forbid it.
 func readMemory(pid int, address uintptr, into []byte) error {
 	local := unix.Iovec{Base: &into[0]}
 	local.SetLen(len(into))
 	_, err := unix.ProcessVMReadv(pid, []unix.Iovec{local}, []unix.RemoteIovec{{Base: address, Len: len(into)}}, 0)
+	if !errors.Is(err, unix.EPERM) && !errors.Is(err, unix.ENOSYS) {
+		return err
+	}
+	memory, err := unix.Open(osproc.ProcPath(pid, "mem"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = unix.Close(memory) }()
+	_, err = unix.Pread(memory, into, int64(address))
 	return err
 }

@@ -2,6 +2,7 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strconv"
 	"sync"
@@ -76,12 +77,8 @@ func (h *commitHold) handleLogWrite(w logWrite) {
 		h.reader, err = newBackendReader(h.postmaster)
 		h.report(err)
 	}
-	pid, isWaiting := int(w.pid), false
-	if h.reader != nil {
-		isWaiting, _ = h.reader.isWaiting(pid) // It fails for other programs, such as an archive_command.
-	}
-
-	if !isWaiting || h.hasShutdownWaited() && shutDownSockets(pid) == nil {
+	pid := int(w.pid)
+	if h.reader == nil || !h.mayBeWaiting(pid) || h.hasShutdownWaited() && shutDownSockets(pid) == nil {
 		// Safety: in a fast shutdown, the backend has no connection left over which to acknowledge the commit. Its rows become
 		// visible, but every other session has SIGTERM pending, and handles that before it reads another row.
 		allowLogWrite(h.listener, w)
@@ -91,12 +88,19 @@ func (h *commitHold) handleLogWrite(w logWrite) {
 	go h.continueWhenDone(pid)
 }
 
+// mayBeWaiting reports whether a process waits for standbys, or a lack of file descriptors hides that. Any other failure means that it
+// has exited or runs another program, such as an archive_command.
+func (h *commitHold) mayBeWaiting(pid int) bool {
+	isWaiting, err := h.reader.isWaiting(pid)
+	isUnknown := errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
+	return isWaiting || isUnknown && pid != h.postmaster
+}
+
 // continueWhenDone continues a held backend once it has a reason to repeat its write or to exit.
 func (h *commitHold) continueWhenDone(pid int) {
 	for pause := minHoldInterval; ; pause = min(pause*3/2, maxHoldInterval) {
 		time.Sleep(pause)
-		isWaiting, _ := h.reader.isWaiting(pid)
-		isDone := !isWaiting || h.hasShutdownWaited() || hasSignalPending(pid, syscall.SIGQUIT)
+		isDone := !h.mayBeWaiting(pid) || h.hasShutdownWaited() || hasSignalPending(pid, syscall.SIGQUIT)
 		if isDone && h.continueUnlessPaused(pid) {
 			return
 		}
