@@ -100,8 +100,8 @@ var faults = []struct {
 			})
 		}
 		require.Equal(f, "0", strings.TrimSpace(onLeader("SELECT count(*) FROM commits WHERE id = 'canceled'")))
-		f.lab("crash", f.node)
-		defer f.lab("boot", f.node)
+		require.Empty(f, result, "the commit has returned without a standby")
+		f.lab("on", f.node, "ctr", "-n", "k8s.io", "tasks", "kill", "--all", "--signal", "KILL", f.containerID)
 		f.awaitSuccessor()
 		require.Error(f, <-result, "a lost commit is reported as successful")
 	}},
