@@ -45,7 +45,7 @@ type epochState struct {
 	members   map[string]*member
 
 	guardRefusal failure
-	yieldedAt    time.Duration // when the standbys were last given the chance to replace this leader; 0: never
+	unpinnedAt   time.Duration // when the pin was last removed at the standbys' request; 0: never
 }
 
 // failure is an error that is likely to persist, so that the request is not repeated at once.
@@ -108,16 +108,16 @@ func (m *Manager) wantsPin() bool {
 	case m.guard.Postmaster.Adopted: // Its sessions would stay suspended forever if the guard died.
 		return true
 	}
-	return now >= m.pinAt() && !m.isYielding(now)
+	return now >= m.pinAt() && !m.honorsUnpinRequest(now)
 }
 
-// yieldInterval is the least time between two chances for the standbys to replace a leader that lacks their promises.
-const yieldInterval = time.Minute
+// unpinInterval limits how often a leader removes the pin at its standbys' request, because its sessions are suspended each time.
+const unpinInterval = time.Minute
 
-// isYielding reports whether the pin is to be removed although promises are missing. Standbys that run but cannot reach this leader
+// honorsUnpinRequest reports whether the pin is to be removed although promises are missing. Standbys that run but cannot reach this leader
 // say so in their member keys. Its commits then wait in vain, and a failover restores writes. If that fails, the pin returns, so that
 // reads continue.
-func (m *Manager) isYielding(now time.Duration) bool {
+func (m *Manager) honorsUnpinRequest(now time.Duration) bool {
 	asking := 0
 	for _, other := range m.Store.Members {
 		if other.RequestsUnpin && m.Store.Sync.IsVoter(other.Name) {
@@ -127,10 +127,10 @@ func (m *Manager) isYielding(now time.Duration) bool {
 	if asking <= m.Store.Sync.Quorum {
 		return false
 	}
-	if m.yieldedAt == 0 || now-m.yieldedAt > yieldInterval {
-		m.yieldedAt = now
+	if m.unpinnedAt == 0 || now-m.unpinnedAt > unpinInterval {
+		m.unpinnedAt = now
 	}
-	return now-m.yieldedAt < 2*m.Config.LoopWait+lease.MaxPromise
+	return now-m.unpinnedAt < 2*m.Config.LoopWait+lease.MaxPromise
 }
 
 // NeedsRenewal reports whether a renewal is due to set or remove the pin, or to lift the read lease.
@@ -178,7 +178,7 @@ func (m *Manager) updateGuard(ctx context.Context, u guardapi.ReadLeaseUpdate) e
 	return m.guard.UpdateReadLease(call, u)
 }
 
-// ReportProblem reports what keeps the record pinned although the standbys are running.
+// ReportProblem reports why an early failover is impossible although the standbys are running.
 func (m *Manager) ReportProblem() {
 	cause, remedy := "", "stop and start this member's service"
 	switch {

@@ -49,7 +49,8 @@ func (m *Manager) Run(ctx context.Context) {
 		for _, name := range m.promisers.Names {
 			m.ask(ctx, name, now)
 		}
-		// The rounds coincide with the heartbeats, so that the last promise is as old as the silence that a standby measures.
+		// Ask when the heartbeats are sent. A standby's last promise then expires just as it has given up on the leader, and does not
+		// delay the failover.
 		interval := min(api.HeartbeatInterval(m.Config.LeaderSilenceTolerance), lease.MaxPromise/3)
 		nextRound := now + api.UntilNextHeartbeat(m.Host.Date(), interval)
 		if pinAt := m.pinAt(); now < pinAt && pinAt < nextRound {
