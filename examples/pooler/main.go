@@ -1,6 +1,6 @@
 // Command pooler runs a cluster member, like examples/embed, together with a service that has its own connection pool.
 // POST /order creates an order. Requests on the primary wait during a switchover instead of failing. The additional
-// argument is a connection string that lists all members, as in "pgregent config client --driver pgx".
+// argument is a connection string that lists all members, as in "pgregent config client --direct --driver pgx".
 package main
 
 import (

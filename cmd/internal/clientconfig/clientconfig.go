@@ -53,6 +53,8 @@ type Target struct {
 	// Servers lists the members, or the proxies if Proxied is set. It must not be empty.
 	Servers []Server
 	Proxied bool
+	// Kept says that the only server is a proxy's address for kept sessions, which declines TLS. It requires Proxied.
+	Kept bool
 	// PreferStandby selects a standby among the members, if there is one.
 	PreferStandby bool
 	// CAFile is the path of the CA certificate on the client's machine. If it is empty, the server is not verified.
@@ -97,16 +99,17 @@ func Generate(driver string, t Target) (Settings, error) {
 
 // needsDeadPeerDetection reports whether the client's TCP peer can fail silently. A proxy on the same machine cannot.
 func (t Target) needsDeadPeerDetection() bool {
-	return !t.Proxied || slices.ContainsFunc(t.Servers, func(s Server) bool { return !s.isLoopback() })
+	return !t.Proxied || slices.ContainsFunc(t.Servers, func(s Server) bool { return !s.IsLoopback() })
 }
 
 // isRemoteName reports whether the host is a name that may resolve to several machines.
 func (s Server) isRemoteName() bool {
 	_, err := netip.ParseAddr(s.Host)
-	return err != nil && !s.isLoopback()
+	return err != nil && !s.IsLoopback()
 }
 
-func (s Server) isLoopback() bool {
+// IsLoopback reports whether the host is localhost or a loopback address.
+func (s Server) IsLoopback() bool {
 	ip, _ := netip.ParseAddr(s.Host)
 	return s.Host == "localhost" || ip.IsLoopback()
 }

@@ -11,6 +11,7 @@ import (
 var (
 	members     = Target{Servers: []Server{{"10.0.0.1", 5432}, {"fd00::2", 5433}}, CAFile: "ca.crt"}
 	localProxy  = Target{Servers: []Server{{"localhost", 5432}}, Proxied: true, CAFile: "ca.crt"}
+	keptAddress = Target{Servers: []Server{{"127.0.0.1", 5431}}, Proxied: true, Kept: true}
 	remoteProxy = Target{Servers: []Server{{"10.0.0.9", 6432}}, Proxied: true, CAFile: `C:\my app\ca.crt`}
 )
 
@@ -34,7 +35,7 @@ func TestLibpq(t *testing.T) {
 }
 
 func TestPgx(t *testing.T) {
-	for _, target := range []Target{members, localProxy, remoteProxy} {
+	for _, target := range []Target{members, localProxy, keptAddress, remoteProxy} {
 		_, err := parser.ParseExpr("func() {\n" + generate(t, Pgx, target).Text + "}")
 		require.NoError(t, err)
 
@@ -71,6 +72,19 @@ func TestNodePostgres(t *testing.T) {
 
 	_, err := Generate(NodePostgres, members)
 	require.ErrorContains(t, err, "only one host")
+}
+
+func TestKeptAddress(t *testing.T) {
+	const dsn = "host=127.0.0.1 port=5431 sslmode=disable connect_timeout=35"
+	require.Equal(t, dsn, generate(t, Libpq, keptAddress).DSN)
+	require.Equal(t, dsn, generate(t, Pgx, keptAddress).DSN)
+	require.Equal(t, "jdbc:postgresql://127.0.0.1:5431/DATABASE?loginTimeout=35&sslmode=disable", generate(t, JDBC, keptAddress).DSN)
+	require.Contains(t, generate(t, NodePostgres, keptAddress).Text, "port: 5431,\n  connectionTimeoutMillis: 35000,\n})")
+
+	for driver, marker := range map[string]string{Libpq: "#", Pgx: "//", JDBC: "#", NodePostgres: "//"} {
+		require.Regexp(t, "^"+marker+` "pgregent proxy" must run`, generate(t, driver, keptAddress).Text)
+		require.NotContains(t, generate(t, driver, localProxy).Text, "must run")
+	}
 }
 
 func TestInvalidInput(t *testing.T) {

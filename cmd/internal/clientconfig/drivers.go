@@ -19,6 +19,8 @@ func (t Target) ConnString() string {
 	}
 	dsn := fmt.Sprintf("host=%s port=%s", strings.Join(hosts, ","), strings.Join(ports, ","))
 	switch {
+	case t.Kept:
+		dsn += " sslmode=disable"
 	case t.Proxied: // the proxy's port selects the role
 	case t.PreferStandby:
 		dsn += " target_session_attrs=prefer-standby"
@@ -38,6 +40,14 @@ func quoteKeywordValue(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
 }
 
+// keptComment returns the comment that precedes the settings for kept sessions, and nothing for other targets.
+func (t Target) keptComment(marker string) string {
+	if !t.Kept {
+		return ""
+	}
+	return marker + ` "pgregent proxy" must run on the application's machine. It encrypts the connection and verifies the server.` + "\n"
+}
+
 // userTimeoutCaveat is a comment, with the comment marker and deadPeerTimeout as its arguments.
 const userTimeoutCaveat = `%[1]s The user timeout also aborts a large COPY FROM STDIN that the server does not read for %[2]d s, as when it waits for a lock.
 %[1]s Raise it for bulk loads, or run "pgregent proxy" on the application's machine, which makes it unnecessary.
@@ -45,7 +55,7 @@ const userTimeoutCaveat = `%[1]s The user timeout also aborts a large COPY FROM 
 
 func forLibpq(t Target) (Settings, error) {
 	dsn := t.ConnString()
-	comment := ""
+	comment := t.keptComment("#")
 	if t.needsDeadPeerDetection() {
 		dsn += fmt.Sprintf(" tcp_user_timeout=%d keepalives_idle=%d keepalives_interval=%d keepalives_count=%d",
 			deadPeerTimeout*1000, keepaliveIdle, keepaliveInterval, keepaliveCount)
@@ -78,7 +88,7 @@ config.ConnConfig.DialFunc = dialer.DialContext
 
 func forPgx(t Target) (Settings, error) {
 	dsn := t.ConnString()
-	text := fmt.Sprintf(pgxConfig, dsn)
+	text := t.keptComment("//") + fmt.Sprintf(pgxConfig, dsn)
 	if t.needsDeadPeerDetection() {
 		text += fmt.Sprintf(pgxDialer, fmt.Sprintf(userTimeoutCaveat, "//", deadPeerTimeout), connectTimeout,
 			keepaliveIdle, keepaliveInterval, keepaliveCount, deadPeerTimeout*1000)
@@ -104,9 +114,14 @@ func forJDBC(t Target) (Settings, error) {
 		addresses = append(addresses, net.JoinHostPort(s.Host, strconv.Itoa(s.Port)))
 	}
 	options := url.Values{}
-	options.Set("connectTimeout", strconv.Itoa(connectTimeout)) // unlike libpq's, it covers only the TCP handshake
-	// pgJDBC has a separate timeout for the response to its TLS request. The default, 5 s, is shorter than a proxy's hold.
-	options.Set("sslResponseTimeout", strconv.Itoa(t.loginTimeout()*1000))
+	if t.Kept {
+		options.Set("sslmode", "disable")
+		options.Set("loginTimeout", strconv.Itoa(t.loginTimeout()))
+	} else {
+		options.Set("connectTimeout", strconv.Itoa(connectTimeout)) // unlike libpq's, it covers only the TCP handshake
+		// pgJDBC has a separate timeout for the response to its TLS request. The default, 5 s, is shorter than a proxy's hold.
+		options.Set("sslResponseTimeout", strconv.Itoa(t.loginTimeout()*1000))
+	}
 	if !t.Proxied {
 		options.Set("targetServerType", "primary")
 		if t.PreferStandby {
@@ -118,7 +133,7 @@ func forJDBC(t Target) (Settings, error) {
 		options.Set("sslmode", "verify-full")
 		options.Set("sslrootcert", t.CAFile)
 	}
-	comment := "# Replace DATABASE with the name of the database.\n"
+	comment := t.keptComment("#") + "# Replace DATABASE with the name of the database.\n"
 	poolSettings := ""
 	if t.needsDeadPeerDetection() {
 		// socketTimeout also limits the wait for a proxy that holds the connection.
@@ -153,6 +168,7 @@ func forNodePostgres(t Target) (Settings, error) {
 	}
 	server := t.Servers[0]
 	var text strings.Builder
+	text.WriteString(t.keptComment("//"))
 	fmt.Fprintf(&text, "const pool = new pg.Pool({\n  host: '%s',\n  port: %d,\n", server.Host, server.Port)
 	if t.CAFile != "" {
 		// Without ssl.host, older versions check the certificate against "localhost" if the host is an IP address.

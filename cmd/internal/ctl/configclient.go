@@ -15,16 +15,19 @@ import (
 	"github.com/pgregent/pgregent/internal/config/configfile"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 // defaultClientCAFile is the name under which the documentation copies the CA certificate to a client.
 const defaultClientCAFile = "ca.crt"
 
-// clientFlags are the options that config client and config dsn share.
+// clientFlags are the options of config client. config dsn has only those that addTo adds.
 type clientFlags struct {
 	proxies  []string
 	caFile   string
 	replicas bool
+	direct   bool
+	keep     string
 }
 
 func (f *clientFlags) addTo(c *cobra.Command) {
@@ -49,12 +52,19 @@ func (a *app) configClientCommand() *cobra.Command {
 			fmt.Fprint(a.Out, settings.Text)
 			return nil
 		})
-	c.Long = `Generate the settings with which a driver finds the primary, verifies its certificate, and notices that its machine
-has failed. Add the user, the password and the database.
+	c.Long = `Generate a driver's settings, with comments. Add the user, the password and the database.
 
-Without --proxy, the settings list the running members. Generate them again after you add or remove one. The
-output includes comments; "pgregent config dsn" prints only the connection string for libpq.`
+By default, they are for the address on which "pgregent proxy" keeps sessions, on the application's machine. The
+application needs no certificate, and its sessions move to the next primary in a switchover.
+
+With --direct, the settings list the running members, and the driver itself finds the primary, verifies its
+certificate, and notices that its machine has failed. Generate them again after you add or remove a member.
+--replicas and --ca-file imply --direct unless you pass --proxy, and so does a cluster whose servers have no TLS.
+"pgregent config dsn" prints only that connection string for libpq.`
 	c.Flags().StringVar(&driver, "driver", clientconfig.Libpq, "`name` of the driver: "+drivers)
+	c.Flags().StringVar(&flags.keep, "keep", "",
+		"loopback `host:port` on which the proxy keeps sessions (default: "+topology.DefaultKeptAddress+")")
+	c.Flags().BoolVar(&flags.direct, "direct", false, "connect to the members, without a proxy")
 	flags.addTo(c)
 	return a.withJSONFormatFlag(c)
 }
@@ -63,6 +73,7 @@ func (a *app) configDSNCommand() *cobra.Command {
 	var flags clientFlags
 	c := a.newReadOnlyCommand("dsn", "Generate a connection string with which libpq finds the primary",
 		func(_ context.Context, s *session) error {
+			flags.direct = len(flags.proxies) == 0
 			settings, err := s.clientSettings(clientconfig.Libpq, flags)
 			if err != nil {
 				return err
@@ -77,6 +88,13 @@ func (a *app) configDSNCommand() *cobra.Command {
 
 // clientSettings returns a driver's settings for the session's cluster.
 func (s *session) clientSettings(driver string, f clientFlags) (clientconfig.Settings, error) {
+	needsOtherAddress := f.direct || f.replicas || f.caFile != "" || len(f.proxies) > 0
+	switch {
+	case needsOtherAddress && f.keep != "":
+		return clientconfig.Settings{}, usageError{errors.New("--keep cannot be combined with --direct, --proxy, --replicas or --ca-file")}
+	case f.keep != "", !needsOtherAddress && s.serversUseTLS(): // The proxy keeps sessions only over TLS.
+		return keptSettings(driver, cmp.Or(f.keep, topology.DefaultKeptAddress))
+	}
 	target, err := s.clientTarget(f)
 	if err != nil {
 		return clientconfig.Settings{}, err
@@ -89,6 +107,23 @@ func (s *session) clientSettings(driver string, f clientFlags) (clientconfig.Set
 	return settings, err
 }
 
+// keptSettings returns a driver's settings for an address on which a proxy keeps sessions.
+func keptSettings(driver, address string) (clientconfig.Settings, error) {
+	server, ok := parseServer(address)
+	if !ok || !server.IsLoopback() { // The client sends its password to this address without encryption.
+		return clientconfig.Settings{}, usageError{fmt.Errorf("--keep is %q, expected a loopback address and a port, such as %s",
+			address, topology.DefaultKeptAddress)}
+	}
+	return clientconfig.Generate(driver, clientconfig.Target{Servers: []clientconfig.Server{server}, Proxied: true, Kept: true})
+}
+
+// parseServer parses host:port.
+func parseServer(address string) (server clientconfig.Server, ok bool) {
+	host, portText, _ := net.SplitHostPort(address)
+	port, err := strconv.ParseUint(portText, 10, 16)
+	return clientconfig.Server{Host: host, Port: int(port)}, err == nil && host != "" && port != 0
+}
+
 func (s *session) clientTarget(f clientFlags) (clientconfig.Target, error) {
 	target := clientconfig.Target{Proxied: len(f.proxies) > 0, PreferStandby: f.replicas, CAFile: f.caFile}
 	if s.serversUseTLS() {
@@ -97,13 +132,15 @@ func (s *session) clientTarget(f clientFlags) (clientconfig.Target, error) {
 	if target.Proxied && f.replicas {
 		return target, usageError{errors.New("--replicas cannot be combined with --proxy; pass the proxy's read port instead")}
 	}
+	if target.Proxied && f.direct {
+		return target, usageError{errors.New("--direct cannot be combined with --proxy")}
+	}
 	for _, address := range f.proxies {
-		host, portText, _ := net.SplitHostPort(address)
-		port, err := strconv.ParseUint(portText, 10, 16)
-		if err != nil || host == "" {
+		server, ok := parseServer(address)
+		if !ok {
 			return target, usageError{fmt.Errorf("--proxy is %q, expected host:port, such as 127.0.0.1:5432", address)}
 		}
-		target.Servers = append(target.Servers, clientconfig.Server{Host: host, Port: int(port)})
+		target.Servers = append(target.Servers, server)
 	}
 	if target.Proxied {
 		return target, nil
