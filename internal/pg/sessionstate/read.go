@@ -1,0 +1,175 @@
+package sessionstate
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// State is the state of a session, apart from its startup parameters.
+type State struct {
+	settings   []setting // in the order in which they must be set
+	statements []statement
+}
+
+type setting struct {
+	name, value string
+	// isExplicit is set if the session is known to have chosen the value. Otherwise it is set only if the new backend has another.
+	isExplicit bool
+}
+
+type statement struct {
+	name, text string
+	isFromSQL  bool // text is a PREPARE statement
+	parameters []uint32
+	columns    string
+	isStale    bool // it no longer parses, or no longer returns the columns that the client was told
+}
+
+// isolateSQL protects the rest of a transaction from the session's settings, and keeps it from waiting for a lock.
+const isolateSQL = `SELECT pg_catalog.current_setting('session_authorization'), pg_catalog.current_setting('role'),
+	pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), pg_catalog.set_config('jit', 'off', true),
+	pg_catalog.set_config('statement_timeout', '0', true), ` + limitLockWait
+
+const limitLockWait = `pg_catalog.set_config('lock_timeout', '100ms', true)`
+
+const overviewSQL = `SELECT (` + catalogVersionSQL + `),
+	EXISTS (SELECT FROM pg_listening_channels()),
+	EXISTS (SELECT FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'advisory'),
+	EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()),
+	EXISTS (SELECT FROM pg_cursor() WHERE is_holdable)`
+
+// overviewObstacles are the meanings of the last columns of overviewSQL.
+var overviewObstacles = []Obstacle{Listening, AdvisoryLock, TemporaryObjects, HeldCursor}
+
+const statementsSQL = `SELECT name, statement, from_sql FROM pg_prepared_statement() WHERE name <> '` + ownStatement + `' ORDER BY prepare_time`
+
+// settingsSQL runs without isolateSQL, which would hide the session's values, so it qualifies every name. It includes the settings of
+// the role and the database, because a running session keeps those when they are changed.
+const settingsSQL = `SELECT COALESCE(s.name, custom), pg_catalog.current_setting(COALESCE(s.name, custom)),
+		source OPERATOR(pg_catalog.=) 'session'
+	FROM pg_catalog.pg_show_all_settings() s
+	FULL JOIN pg_catalog.string_to_table($1, ',') custom ON pg_catalog.lower(s.name) OPERATOR(pg_catalog.=) custom
+	WHERE s.name IS NULL AND pg_catalog.current_setting(custom, true) IS NOT NULL OR source OPERATOR(pg_catalog.=) 'session'
+		OR context OPERATOR(pg_catalog.=) 'user' AND source OPERATOR(pg_catalog.=) ANY ('{global,database,user,database user}')`
+
+// lonePrepare matches a query string that has no statement besides a PREPARE.
+var lonePrepare = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*[^*]*\*/)*prepare\b[^;]*[;\s]*$`)
+
+// A Reader reads the state of the sessions of one cluster. It is safe for concurrent use, and its zero value is ready.
+type Reader struct {
+	catalogs sync.Map // a *catalog for each database
+}
+
+// A Session is what the caller knows about a session from its traffic.
+type Session struct {
+	Database string
+	Evidence *Evidence
+	// Unnamed is the text of the unnamed statement that was last parsed, or nil.
+	Unnamed []byte
+}
+
+// Read returns the state of a session, and leaves it unchanged. The error is an [Obstacle] if the session cannot be moved.
+func (r *Reader) Read(ctx context.Context, backend Backend, session Session) (*State, error) {
+	if session.Evidence.Obstacle != "" {
+		return nil, session.Evidence.Obstacle
+	}
+	var b batch
+	b.query(isolateSQL)
+	b.query(overviewSQL)
+	b.query(statementsSQL)
+	b.sync()
+	results, err := b.run(ctx, backend)
+	if err != nil {
+		return nil, err
+	}
+	identity, overview, statements := results[0].rows[0], results[0].rows[1], results[0].rows[2:]
+	if i := slices.Index(overview[1:], "t"); i >= 0 {
+		return nil, overviewObstacles[i]
+	}
+	c, err := r.catalog(ctx, backend, session.Database, overview[0])
+	if err != nil {
+		return nil, err
+	}
+	if obstacle := c.obstacleFor(session.Evidence); obstacle != "" {
+		return nil, obstacle
+	}
+
+	state := new(State)
+	for _, row := range statements {
+		s := statement{name: row[0], text: row[1], isFromSQL: row[2] == "t"}
+		if s.isFromSQL && !lonePrepare.MatchString(s.text) {
+			return nil, CompoundPrepare
+		}
+		state.statements = append(state.statements, s)
+	}
+	if session.Unnamed != nil {
+		state.statements = append(state.statements, statement{text: string(session.Unnamed)})
+	}
+	custom := slices.AppendSeq(slices.Collect(maps.Keys(c.settings)), maps.Keys(session.Evidence.settings))
+	if err := state.readDetails(ctx, backend, custom); err != nil {
+		return nil, err
+	}
+	// These come last, because the roles may lack the right to change the other settings.
+	state.settings = append(state.settings, setting{name: "session_authorization", value: identity[0]}, setting{name: "role", value: identity[1]})
+	return state, nil
+}
+
+func (r *Reader) catalog(ctx context.Context, backend Backend, database, version string) (*catalog, error) {
+	if cached, ok := r.catalogs.Load(database); ok && cached.(*catalog).version == version {
+		return cached.(*catalog), nil
+	}
+	c, err := readCatalog(ctx, backend, version)
+	if err == nil {
+		r.catalogs.Store(database, c)
+	}
+	return c, err
+}
+
+// readDetails reads the settings, and describes the statements.
+func (s *State) readDetails(ctx context.Context, backend Backend, customSettings []string) error {
+	var b batch
+	b.query(settingsSQL, strings.Join(customSettings, ","))
+	b.prepare("SELECT " + limitLockWait)
+	b.sync()
+	for _, st := range s.statements {
+		b.execute()
+		b.add(&pgproto3.Describe{ObjectType: 'S', Name: st.name})
+		b.sync()
+	}
+	results, err := b.run(ctx, backend)
+	if err != nil {
+		return err
+	}
+	for _, row := range results[0].rows {
+		switch one := (setting{name: row[0], value: row[1], isExplicit: row[2] == "t"}); one.name {
+		case "transaction_isolation", "transaction_read_only", "transaction_deferrable": // Each transaction begins with the defaults.
+		case "client_encoding": // The other values are in this encoding.
+			s.settings = slices.Insert(s.settings, 0, one)
+		default:
+			s.settings = append(s.settings, one)
+		}
+	}
+	for i, r := range results[1:] {
+		if IsTransient(r.err) {
+			return r.err
+		}
+		st := &s.statements[i]
+		st.parameters, st.columns, st.isStale = r.parameters, r.columns, r.err != nil
+	}
+	s.statements = slices.DeleteFunc(s.statements, func(st statement) bool { return st.name == "" && st.isStale })
+	return nil
+}
+
+// IsTransient reports whether err is a lock timeout, a deadlock or a cancellation, after which another attempt may succeed.
+func IsTransient(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.Contains([]string{"55P03", "40P01", "57014"}, pgErr.Code)
+}
