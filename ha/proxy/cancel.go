@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/pg/pgwire"
 )
 
 // cancelTimeout bounds the delivery of a cancel request. pgJDBC delays the result of the query until it is delivered.
@@ -15,7 +17,7 @@ const cancelTimeout = time.Second
 // forwardCancel sends a cancel request to every server that may have its session, and waits until they have processed
 // it. TLS may have hidden the session's key from the proxy, and a server ignores a key that it did not issue. The
 // targets are included because a load balancer may have sent the session through another proxy.
-func (r *router) forwardCancel(request packet) {
+func (r *router) forwardCancel(request pgwire.Packet) {
 	var deliveries sync.WaitGroup
 	r.mu.Lock()
 	r.stats.CancelRequests++
@@ -34,7 +36,7 @@ func (r *router) forwardCancel(request packet) {
 }
 
 // deliverCancel sends request to one server. The protocol has no way to report a failure to the client.
-func deliverCancel(ctx context.Context, address string, request packet) {
+func deliverCancel(ctx context.Context, address string, request pgwire.Packet) {
 	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
 	conn, err := dialTCP(ctx, address)

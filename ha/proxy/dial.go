@@ -41,7 +41,9 @@ func (r *router) dial(ctx context.Context, network, address string) (net.Conn, e
 		}
 		if r.establish(s, false) {
 			context.AfterFunc(s.ctx, func() { reset(conn) })
-			return &dialedConn{TCPConn: conn, traffic: &s.traffic, release: func() { r.release(s) }}, nil
+			c := &dialedConn{TCPConn: conn, traffic: &s.traffic, release: func() { r.release(s) }}
+			c.superviseServer(s.ctx)
+			return c, nil
 		}
 		_ = conn.Close()
 		r.release(s)
@@ -52,6 +54,19 @@ type dialedConn struct {
 	*net.TCPConn
 	traffic *traffic
 	release func()
+}
+
+// superviseServer ends the connection if the server stops acknowledging data before ctx is done.
+func (c *dialedConn) superviseServer(ctx context.Context) {
+	time.AfterFunc(checkInterval, func() {
+		switch {
+		case ctx.Err() != nil:
+		case isUnresponsive(c.TCPConn):
+			c.release()
+		default:
+			c.superviseServer(ctx)
+		}
+	})
 }
 
 func (c *dialedConn) Read(data []byte) (int, error) {

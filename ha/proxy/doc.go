@@ -14,6 +14,8 @@
 // If that lasts longer, it stops listening until there is one again, because libpq tries the next host of a connection
 // string after a refused connection, but not after one that was accepted and closed.
 //
+// For 10 seconds after a change of the servers, the proxy admits only a few logins at a time, in the order of their arrival.
+//
 // A connection that a server turns away before the client has received anything is repeated. One whose TLS handshake
 // is in progress when the server begins to shut down fails, because the proxy can neither read nor repeat it.
 //

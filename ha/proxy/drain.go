@@ -21,12 +21,16 @@ type traffic struct {
 	response  atomic.Int64 // the bytes from the server since the client last sent any
 	finishing atomic.Bool  // the session may finish its query, but must not begin another
 	refused   atomic.Bool  // it has tried to
+	responses atomic.Int32 // how often the server has begun to respond
+	loggedIn  func()       // if not nil, is called when responses reaches loginResponses
 }
 
 // record counts n bytes. It returns false if they must not be forwarded, and the session must be reset instead.
 func (t *traffic) record(fromClient bool, n int) bool {
 	if !fromClient {
-		t.response.Add(int64(n))
+		if t.response.Add(int64(n)) == int64(n) {
+			t.countResponse()
+		}
 		return true
 	}
 	t.requested.Store(true)

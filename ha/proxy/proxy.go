@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -68,6 +69,11 @@ type Config struct {
 	// [ErrRedial], the client is refused; the error is neither logged nor sent to the client. Admit is called concurrently,
 	// and not for cancel requests in plain text or for the connections of DialContext and DialReadContext.
 	Admit func(client, source netip.Addr, server Server) error
+
+	// TakeOver, if not nil, is offered each client of the route Primary that comes from a loopback address and does not ask for
+	// encryption, with its StartupMessage or CancelRequest. It is called before any server has seen the client, and again with
+	// isRefused set if pg_hba.conf rejects it. If it returns true, it has taken over the connection. It must not block.
+	TakeOver func(client *net.TCPConn, packet []byte, isRefused bool) bool
 
 	// Log receives changes of the routes and failures. Nil means slog.Default().
 	Log *slog.Logger

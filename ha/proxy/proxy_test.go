@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/pg/pgwire"
 )
 
 func TestFailoverResetsSessionsAndHoldsNewOnes(t *testing.T) {
@@ -55,10 +57,10 @@ func TestConnectionThatAServerTurnsAwayIsRepeated(t *testing.T) {
 	server := pg1.expect(t, sslPacket)
 	pass(t, server, client, "N")
 	pass(t, client, server, string(startupPacket))
-	_, err := server.Write(fatalResponse("57P03", "the database system is shutting down"))
+	_, err := server.Write(pgwire.ErrorResponse("FATAL", "57P03", "the database system is shutting down"))
 	require.NoError(t, err)
 
-	pass(t, pg1.expect(t, startupPacket), client, string(fatalResponse("28000", "any other error reaches the client")))
+	pass(t, pg1.expect(t, startupPacket), client, string(pgwire.ErrorResponse("FATAL", "28000", "any other error reaches the client")))
 }
 
 func TestListensOnlyWhileItCanServe(t *testing.T) {
@@ -192,7 +194,7 @@ func TestDoesNotForwardToItself(t *testing.T) {
 }
 
 func TestRejectsOtherProtocols(t *testing.T) {
-	requireReset(t, newRig(t, Primary, Config{}, Topology{}).send(packet("GET / HTTP/1.1\r\n\r\n")))
+	requireReset(t, newRig(t, Primary, Config{}, Topology{}).send(pgwire.Packet("GET / HTTP/1.1\r\n\r\n")))
 }
 
 func TestCloseResetsHeldConnections(t *testing.T) {
@@ -210,7 +212,7 @@ func TestCloseResetsHeldConnections(t *testing.T) {
 func TestDialContext(t *testing.T) {
 	pg1 := newScriptedServer(t, "pg1")
 	r := newRig(t, Primary, Config{}, ledBy(pg1.Server))
-	dial := func(network, address string, p packet) net.Conn {
+	dial := func(network, address string, p pgwire.Packet) net.Conn {
 		conn, err := r.DialContext(t.Context(), network, address)
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })

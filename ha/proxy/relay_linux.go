@@ -20,8 +20,6 @@ const (
 	// yieldInterval is below the 10 ms after which the Go runtime preempts a goroutine. The runtime's monitor thread
 	// polls every 20 µs after it has taken the processor from one that is in a system call.
 	yieldInterval = 5 * time.Millisecond
-	// checkInterval is the time between checks for peers that have stopped acknowledging data.
-	checkInterval = peerTimeout / 4
 )
 
 // epollRelay copies in a few event loops. A message costs one read, one write and a share of an epoll_wait, whereas a
@@ -199,17 +197,30 @@ func (l *eventLoop) abortUnresponsive(timeout time.Duration) {
 		if !s.written {
 			continue
 		}
-		info, err := unix.GetsockoptTCPInfo(s.fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-		if err != nil {
-			continue
-		}
-		s.written = info.Unacked > 0 || info.Notsent_bytes > 0
-		// One window probe may be in flight to a live peer, long after it has acknowledged the previous one.
-		retrying := info.Retransmits > 0 || info.Probes > 1
-		if retrying && time.Duration(info.Last_ack_recv)*time.Millisecond >= timeout {
+		var isDead bool
+		if s.written, isDead = checkPeer(s.fd, timeout); isDead {
 			l.abort(s)
 		}
 	}
+}
+
+// checkPeer reports whether a socket has unacknowledged data, and whether its peer has acknowledged nothing for timeout.
+func checkPeer(fd int, timeout time.Duration) (isOutstanding, isDead bool) {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return true, false
+	}
+	// One window probe may be in flight to a live peer, long after it has acknowledged the previous one.
+	retrying := info.Retransmits > 0 || info.Probes > 1
+	return info.Unacked > 0 || info.Notsent_bytes > 0, retrying && time.Duration(info.Last_ack_recv)*time.Millisecond >= timeout
+}
+
+// isUnresponsive is the check of abortUnresponsive for a connection that no event loop serves.
+func isUnresponsive(conn *net.TCPConn) (isDead bool) {
+	if raw, err := conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _, isDead = checkPeer(int(fd), peerTimeout) })
+	}
+	return isDead
 }
 
 // handle serves the events of s. It learns of errors and hangups from the read or write that they cause.

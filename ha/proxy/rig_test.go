@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"cmp"
-	"encoding/binary"
 	"io"
 	"log/slog"
 	"net"
@@ -12,21 +11,18 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/pg/pgwire"
 )
 
 // patience bounds every wait in the tests of the data path.
 const patience = 20 * time.Second
 
 var (
-	startupPacket = newPacket(3<<16, "user\x00app\x00\x00")
-	sslPacket     = newPacket(sslRequestCode, "")
-	cancelPacket  = newPacket(cancelRequestCode, "pid key ")
+	startupPacket = pgwire.NewPacket(3<<16, "user\x00app\x00\x00")
+	sslPacket     = pgwire.NewPacket(pgwire.SSLRequestCode, "")
+	cancelPacket  = pgwire.NewPacket(pgwire.CancelRequestCode, "pid key ")
 )
-
-func newPacket(code uint32, body string) packet {
-	p := binary.BigEndian.AppendUint32(nil, uint32(8+len(body)))
-	return append(binary.BigEndian.AppendUint32(p, code), body...)
-}
 
 // manualSource reports the topology that a test sets.
 type manualSource struct {
@@ -63,7 +59,7 @@ func newScriptedServer(t *testing.T, name string) *scriptedServer {
 }
 
 // expect returns the next connection that sends a packet, which must be want.
-func (s *scriptedServer) expect(t *testing.T, want packet) *net.TCPConn {
+func (s *scriptedServer) expect(t *testing.T, want pgwire.Packet) *net.TCPConn {
 	t.Helper()
 	require.NoError(t, s.listener.SetDeadline(time.Now().Add(patience)))
 	for {
@@ -71,7 +67,7 @@ func (s *scriptedServer) expect(t *testing.T, want packet) *net.TCPConn {
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
 		require.NoError(t, conn.SetDeadline(time.Now().Add(patience)))
-		if got, err := readPacket(conn); err == nil {
+		if got, err := pgwire.ReadPacket(conn); err == nil {
 			require.Equal(t, want, got)
 			return conn
 		}
@@ -112,7 +108,7 @@ func newRigWithRelay(t *testing.T, route Route, config Config, topology Topology
 }
 
 // send connects to the proxy and sends p.
-func (r *rig) send(p packet) *net.TCPConn {
+func (r *rig) send(p pgwire.Packet) *net.TCPConn {
 	r.t.Helper()
 	conn, err := dialTCP(r.t.Context(), r.address)
 	require.NoError(r.t, err)

@@ -27,6 +27,9 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: peerTimeout / 2, Interva
 // peerTimeout is how long a client or a server may leave TCP segments unacknowledged.
 const peerTimeout = 20 * time.Second
 
+// checkInterval is the time between checks for peers that have stopped acknowledging data.
+const checkInterval = peerTimeout / 4
+
 // dialTCP connects to a server.
 func dialTCP(ctx context.Context, address string) (*net.TCPConn, error) {
 	dialer := hostcache.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive}
@@ -57,6 +60,9 @@ type router struct {
 	changed  chan struct{}           // closed and replaced when the targets change
 	turn     uint                    // rotates the choice among targets with equally many sessions
 	stats    Stats
+
+	logins     chan struct{} // holds a value for each login that has been admitted
+	surgeUntil time.Time     // until when logins must be admitted
 
 	holdLogged bool // the log says why there is no target
 }
@@ -97,6 +103,7 @@ func newRouter(ctx context.Context, route Route, config Config) *router {
 		log:      config.Log.With("route", route.String()),
 		backends: make(map[backendKey]*backend),
 		changed:  make(chan struct{}),
+		logins:   make(chan struct{}, concurrentLogins),
 		// Proxies that each serve a single client must not all begin with the same standby.
 		turn: uint(rand.Uint32()),
 	}
@@ -149,6 +156,7 @@ func (r *router) reconcile() {
 
 	if !slices.Equal(targets, r.targets) {
 		r.targets = targets
+		r.surgeUntil = time.Now().Add(surgeDuration)
 		r.holdLogged = false
 		close(r.changed)
 		r.changed = make(chan struct{})
@@ -243,15 +251,21 @@ type request struct {
 
 // connect dials a server, and holds the request while there is none. The caller must release the session.
 func (r *router) connect(ctx context.Context, req request) (*session, *net.TCPConn, error) {
+	admitNext, err := r.awaitAdmission(ctx, &req)
+	if err != nil {
+		return nil, nil, err
+	}
 	for {
 		s, err := r.await(ctx, req)
 		if err != nil {
+			admitNext()
 			return nil, nil, err
 		}
 		stop := context.AfterFunc(ctx, s.cancel)
 		conn, err := dialTCP(s.ctx, s.server.Address)
 		stop()
 		if err == nil {
+			s.callAfterLogin(admitNext)
 			return s, conn, nil
 		}
 		r.markUnreachable(s, err)

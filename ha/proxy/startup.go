@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/pg/pgwire"
 )
 
 // startupTimeout bounds the wait for a client's packet and for the server's response to it. It is the default of
@@ -17,7 +19,9 @@ var (
 	errTurnedAway = errors.New("the server turned the connection away")
 	// errAnswered means that the client has its answer and gets no session.
 	errAnswered = errors.New("the client has been answered")
-	errLoop     = errors.New("the address is the proxy's own")
+	// errTakenOver means that Config.TakeOver has the client's connection.
+	errTakenOver = errors.New("the client has been taken over")
+	errLoop      = errors.New("the address is the proxy's own")
 )
 
 // A startup takes a client's connection from its first packet to the first response of a server. Until then the packet
@@ -25,7 +29,7 @@ var (
 type startup struct {
 	router *router
 	client *net.TCPConn
-	packet packet // the client's latest packet, which no server has answered
+	packet pgwire.Packet // the client's latest packet, which no server has answered
 }
 
 // serve connects client to a server and hands both connections to the relay. It calls done once client is closed.
@@ -40,6 +44,7 @@ func (r *router) serve(client *net.TCPConn, relay relay, done func()) {
 			done()
 		})
 		return
+	case errors.Is(err, errTakenOver):
 	case errors.Is(err, errAnswered):
 		_ = client.Close()
 	default:
@@ -54,9 +59,12 @@ func (u *startup) run() (*session, *net.TCPConn, error) {
 	if err := u.readPacket(); err != nil {
 		return nil, nil, err
 	}
+	if u.offer(false) {
+		return nil, nil, errTakenOver
+	}
 	req := request{deadline: time.Now().Add(r.config.Hold)}
 	needsAffinity := r.route == Read && !r.config.SpreadSessions
-	if needsAffinity && u.packet.startsEncryption() {
+	if needsAffinity && u.packet.StartsEncryption() {
 		req.client = addrPort(u.client.RemoteAddr()).Addr()
 	}
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
@@ -84,17 +92,28 @@ func (u *startup) run() (*session, *net.TCPConn, error) {
 // readPacket reads the client's next packet. If that is a cancel request, it delivers it and returns errAnswered.
 func (u *startup) readPacket() error {
 	_ = u.client.SetReadDeadline(time.Now().Add(startupTimeout))
-	p, err := readPacket(u.client)
+	p, err := pgwire.ReadPacket(u.client)
 	if err != nil {
 		return err
 	}
 	_ = u.client.SetReadDeadline(time.Time{})
-	if p.isCancel() {
-		u.router.forwardCancel(p)
-		return errAnswered
-	}
 	u.packet = p
-	return nil
+	switch {
+	case !p.IsCancel():
+		return nil
+	case u.offer(false):
+		return errTakenOver
+	}
+	u.router.forwardCancel(p)
+	return errAnswered
+}
+
+// offer reports whether Config.TakeOver takes the client.
+func (u *startup) offer(isRefused bool) bool {
+	r := u.router
+	isLocal := addrPort(u.client.RemoteAddr()).Addr().IsLoopback()
+	isEligible := r.route == Primary && isLocal && !u.packet.StartsEncryption()
+	return isEligible && r.config.TakeOver != nil && r.config.TakeOver(u.client, u.packet, isRefused)
 }
 
 // negotiate relays packets and responses until the server has taken the connection, and then establishes s.
@@ -106,11 +125,15 @@ func (u *startup) negotiate(s *session, server *net.TCPConn) error {
 	defer stop()
 	for {
 		response, err := exchange(server, u.packet)
-		if err != nil || cannotConnectNow(response) {
+		if err != nil || pgwire.IsError(response, pgwire.CannotConnectNow) {
 			return errTurnedAway
 		}
-		declined := u.packet.isEncryptionRequest() && string(response) == "N"
-		if !declined && !u.router.establish(s, u.packet.startsEncryption()) {
+		if pgwire.IsError(response, pgwire.InvalidAuthorization) && u.offer(true) {
+			return errTakenOver
+		}
+		s.traffic.countResponse()
+		declined := u.packet.IsEncryptionRequest() && string(response) == "N"
+		if !declined && !u.router.establish(s, u.packet.StartsEncryption()) {
 			return errTurnedAway
 		}
 		if _, err := u.client.Write(response); err != nil || !declined {
@@ -142,13 +165,13 @@ func (u *startup) admit(s *session, server *net.TCPConn) error {
 	r.mu.Lock()
 	r.stats.Refused++
 	r.mu.Unlock()
-	_, _ = u.client.Write(fatalResponse("28000", "the pgregent proxy does not forward connections from this address"))
+	_, _ = u.client.Write(pgwire.ErrorResponse("FATAL", pgwire.InvalidAuthorization, "the pgregent proxy does not forward connections from this address"))
 	return errAnswered
 }
 
 // exchange sends p and returns the first bytes of the response. The start of a direct TLS handshake has no response.
-func exchange(server *net.TCPConn, p packet) ([]byte, error) {
-	if _, err := server.Write(p); err != nil || p.isDirectTLS() {
+func exchange(server *net.TCPConn, p pgwire.Packet) ([]byte, error) {
+	if _, err := server.Write(p); err != nil || p.IsDirectTLS() {
 		return nil, err
 	}
 	_ = server.SetReadDeadline(time.Now().Add(startupTimeout))

@@ -14,8 +14,10 @@ type Topology struct {
 	// Standbys lists the standbys that may serve reads, in the order of their names.
 	Standbys []Server
 	// Cutover reports that the leader is about to stop its primary for a planned operation, or has done so. It is set only
-	// with [WatchConfig.HasPool]. Primary may meanwhile name the stopping server, so that logins in progress can complete.
+	// with [WatchConfig.HasPool]. There is no Primary meanwhile.
 	Cutover bool
+	// Preparing reports that a cutover will probably follow. It is set only with [WatchConfig.HasPool]; see [Watcher.SetPrepared].
+	Preparing bool
 	// CACertificates holds the cluster's certificate authorities in PEM format. It is empty without [WatchConfig.Token].
 	CACertificates string
 }

@@ -44,8 +44,8 @@ type WatchConfig struct {
 	// Name identifies this program in pgregent check and on the status page. It defaults to the host name.
 	Name string
 	// HasPool asks the leader to announce planned stops of the primary in Topology.Cutover, and to wait up to 2 s for
-	// [Watcher.SetPaused] before each. Set it if the program can let its open transactions finish and hold new ones.
-	// It requires Token, or a user or client certificate with the role operator.
+	// [Watcher.SetPaused] before each, and for [Watcher.SetPrepared] before that. Set it if the program can let its open transactions
+	// finish and hold new ones. It requires Token, or a user or client certificate with the role operator.
 	HasPool bool
 	// StateFile, if not empty, is where the Watcher saves the members' addresses, the trusted CAs and the latest term. With it,
 	// a restarted program finds a cluster whose members or CA have been replaced since the token was created. It holds no
@@ -68,17 +68,16 @@ type Watcher struct {
 	running sync.WaitGroup
 	unsaved chan struct{} // signals a change of state
 
-	mu       sync.Mutex
-	view     *topology.View
-	listedAt map[string]time.Time    // when each URL that has a stream was last listed
-	failures map[string]error        // the latest error of each listed URL that has no stream
-	cutovers map[string]announcement // by URL
-	isPaused bool
-	state    savedState
-	current  Topology
-	changed  chan struct{}
-	heardAt  time.Time // when a stream was last open, or the Watcher started
-	warnedAt time.Time // when warnIfUninformed last logged
+	mu                     sync.Mutex
+	view                   *topology.View
+	listedAt               map[string]time.Time // when each URL that has a stream was last listed
+	failures               map[string]error     // the latest error of each listed URL that has no stream
+	cutovers, preparations announcements
+	state                  savedState
+	current                Topology
+	changed                chan struct{}
+	heardAt                time.Time // when a stream was last open, or the Watcher started
+	warnedAt               time.Time // when warnIfUninformed last logged
 }
 
 // Watch starts to follow a cluster until ctx is done or [Watcher.Close] is called. It does not wait for the members: the
@@ -89,7 +88,6 @@ func Watch(ctx context.Context, c WatchConfig) (*Watcher, error) {
 		id:       rand.Text()[:12],
 		name:     c.Name,
 		hasPool:  c.HasPool,
-		cutovers: map[string]announcement{},
 		log:      cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
 		unsaved:  make(chan struct{}, 1),
 		listedAt: map[string]time.Time{},
@@ -180,7 +178,7 @@ func (w *Watcher) receive(ctx context.Context, url string, s topology.Snapshot) 
 		return fmt.Errorf("the member belongs to cluster %q, not %q", s.Scope, w.state.Scope)
 	}
 	delete(w.failures, url)
-	w.recordCutover(ctx, url, s.Cutover)
+	w.recordAnnouncements(ctx, url, s)
 	w.view.Receive(url, s)
 	w.update(ctx)
 	return nil
@@ -197,7 +195,7 @@ func (w *Watcher) lose(ctx context.Context, url string, err error) (isListed, re
 	if len(w.view.Current()) > 0 {
 		w.heardAt = time.Now()
 	}
-	w.recordCutover(ctx, url, "")
+	w.recordAnnouncements(ctx, url, topology.Snapshot{})
 	w.view.Lose(url)
 	isListed = len(w.state.URLs) == 0 || slices.Contains(w.state.URLs, url)
 	if isListed {
@@ -257,7 +255,8 @@ func (w *Watcher) publish(routes topology.Routes, cas [][]byte) {
 	server := func(m topology.Member) Server {
 		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag, Impaired: m.Impaired}
 	}
-	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader, Cutover: routes.Cutover}
+	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader, Cutover: routes.Cutover,
+		Preparing: routes.Preparing}
 	for _, der := range cas {
 		next.CACertificates += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	}

@@ -3,9 +3,17 @@ package proxy
 import (
 	"context"
 	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
-// An announcement is a cutover that one stream reports.
+// announcements holds the cutovers, or the preparations, that the streams report. The Watcher's mutex guards it.
+type announcements struct {
+	byURL   map[string]announcement
+	isReady bool // the program has done what they ask for
+}
+
 type announcement struct {
 	id          string
 	acknowledge func() // starts the request on its first call, and does not wait for it
@@ -15,31 +23,69 @@ type announcement struct {
 // acknowledges every cutover, which ends the leader's wait for this program. See [WatchConfig.HasPool].
 //
 // The program should resume when the topology has a primary and no cutover, and in any case after a time limit.
-func (w *Watcher) SetPaused(paused bool) {
+func (w *Watcher) SetPaused(paused bool) { w.setReady(&w.cutovers, paused) }
+
+// SetPrepared is like SetPaused for [Topology.Preparing]. It says whether the program has done what it can before a cutover, such as
+// closing idle connections. The primary serves meanwhile, and the leader waits for up to 30 s.
+func (w *Watcher) SetPrepared(prepared bool) { w.setReady(&w.preparations, prepared) }
+
+func (w *Watcher) setReady(a *announcements, isReady bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.isPaused = paused
-	w.acknowledgeIfPaused()
+	a.isReady = isReady
+	a.acknowledgeIfReady()
 }
 
-// recordCutover records the cutover that the member at url announces. id is empty if there is none. The caller holds w.mu.
-func (w *Watcher) recordCutover(ctx context.Context, url, id string) {
-	switch id {
-	case w.cutovers[url].id:
-	case "":
-		delete(w.cutovers, url)
-	default:
-		w.cutovers[url] = announcement{id, sync.OnceFunc(func() {
-			w.running.Go(func() { _, _ = w.checkIn(ctx, url, id) }) // After an error, the leader waits for its timeout and logs that.
-		})}
-		w.acknowledgeIfPaused()
+// recordAnnouncements records what the member at url announces in s. The caller holds w.mu.
+func (w *Watcher) recordAnnouncements(ctx context.Context, url string, s topology.Snapshot) {
+	acknowledge := func(id string) {
+		w.running.Go(func() { _, _ = w.checkIn(ctx, url, id) }) // After an error, the leader waits for its timeout.
+	}
+	w.cutovers.record(url, s.Cutover, acknowledge)
+	if w.preparations.record(url, s.Preparation, acknowledge) {
+		w.running.Go(func() { w.checkInWhilePreparing(ctx, url, s.Preparation) })
 	}
 }
 
-func (w *Watcher) acknowledgeIfPaused() {
-	for _, a := range w.cutovers {
-		if w.isPaused {
-			a.acknowledge()
+// record reports whether id, which is empty if there is no announcement, is a new one.
+func (a *announcements) record(url, id string, acknowledge func(id string)) bool {
+	switch id {
+	case a.byURL[url].id:
+		return false
+	case "":
+		delete(a.byURL, url)
+		return false
+	}
+	if a.byURL == nil {
+		a.byURL = map[string]announcement{}
+	}
+	a.byURL[url] = announcement{id, sync.OnceFunc(func() { acknowledge(id) })}
+	a.acknowledgeIfReady()
+	return true
+}
+
+func (a *announcements) acknowledgeIfReady() {
+	for _, one := range a.byURL {
+		if a.isReady {
+			one.acknowledge()
 		}
+	}
+}
+
+// checkInWhilePreparing shows the member at url that this program is alive, until its preparation has ended.
+func (w *Watcher) checkInWhilePreparing(ctx context.Context, url, id string) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(topology.PrepareCheckInInterval):
+		}
+		w.mu.Lock()
+		isOver := w.preparations.byURL[url].id != id
+		w.mu.Unlock()
+		if isOver {
+			return
+		}
+		_, _ = w.checkIn(ctx, url, "")
 	}
 }

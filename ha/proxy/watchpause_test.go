@@ -9,17 +9,23 @@ import (
 
 	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
 // announce publishes the last report again, with the given cutover.
 func (m *scriptedMember) announce(cutover int) {
+	m.republish(func(r *api.Report) { r.Cutover = cutover })
+}
+
+func (m *scriptedMember) republish(change func(*api.Report)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := *m.report
 	close(m.replaced)
 	m.replaced = make(chan struct{})
-	r.Replaced, r.Cutover = m.replaced, cutover
+	r.Replaced = m.replaced
+	change(&r)
 	m.report = &r
 }
 
@@ -36,26 +42,26 @@ func TestCutover(t *testing.T) {
 
 	m.announce(1)
 	awaitTopology(t, pooled, isAnnounced(true))
-	unpaused := m.proxies.UnpausedPools(1)
+	unpaused := m.proxies.Unconfirmed(1, time.Hour)
 	require.Len(t, unpaused, 1, "the leader does not wait for a proxy without a pool")
 	require.Equal(t, "pooled", unpaused[0].Name)
 
 	// Another holder of the token cannot acknowledge for this pool, even with its ID and a stream of its own.
 	other := m.proxies.Add(health.Proxy{ID: unpaused[0].ID}, true)
-	for _, id := range []string{"1", ".1", other.CutoverID(1)} {
+	for _, id := range []string{"1", ".1", other.AnnouncementID(1)} {
 		response := get(t, m.api, topology.Path+"?proxy="+unpaused[0].ID+"&primary=forged&paused="+id, topology.Authorization(token))
 		require.Equal(t, http.StatusOK, response.Code)
 		require.NotContains(t, response.Body.String(), "cutover")
 	}
 	other.Remove()
-	require.Len(t, m.proxies.UnpausedPools(1), 1)
-	require.NotEqual(t, "forged", m.proxies.UnpausedPools(1)[0].Primary)
+	require.Len(t, m.proxies.Unconfirmed(1, time.Hour), 1)
+	require.NotEqual(t, "forged", m.proxies.Unconfirmed(1, time.Hour)[0].Primary)
 
 	pooled.SetPaused(true)
-	require.Eventually(t, func() bool { return len(m.proxies.UnpausedPools(1)) == 0 }, time.Minute, time.Millisecond)
-	require.Len(t, m.proxies.UnpausedPools(2), 1, "an acknowledgment applies to one cutover")
+	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, time.Hour)) == 0 }, time.Minute, time.Millisecond)
+	require.Len(t, m.proxies.Unconfirmed(2, time.Hour), 1, "an acknowledgment applies to one cutover")
 	m.announce(2)
-	require.Eventually(t, func() bool { return len(m.proxies.UnpausedPools(2)) == 0 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(2, time.Hour)) == 0 }, time.Minute, time.Millisecond)
 	m.announce(0)
 	awaitTopology(t, pooled, isAnnounced(false))
 
@@ -64,4 +70,21 @@ func TestCutover(t *testing.T) {
 	awaitTopology(t, pooled, isAnnounced(true))
 	m.stop()
 	awaitTopology(t, pooled, isAnnounced(false))
+}
+
+// A proxy checks in while it prepares, so that the leader can tell it from one that has failed.
+func TestPreparation(t *testing.T) {
+	t.Parallel()
+	m, _, token := startWithToken(t)
+	w := watch(t, proxy.WatchConfig{Token: token.Encode(), HasPool: true})
+	awaitTopology(t, w, primaryIs("pg1"))
+	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, topology.PauseTimeout)) == 0 }, time.Minute, time.Millisecond,
+		"an idle proxy is silent")
+
+	m.republish(func(r *api.Report) { r.Preparation = 1 })
+	require.Equal(t, "pg1", awaitTopology(t, w, func(t proxy.Topology) bool { return t.Preparing }).Primary.Name)
+	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, topology.PauseTimeout)) == 1 },
+		topology.CheckInInterval/2, time.Millisecond)
+	w.SetPrepared(true)
+	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, time.Hour)) == 0 }, time.Minute, time.Millisecond)
 }

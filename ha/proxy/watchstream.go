@@ -119,7 +119,7 @@ func (w *Watcher) keepCheckingIn(ctx context.Context, url, reported string) {
 	}
 }
 
-// checkIn sends one description of this proxy to the member at url, and returns the primary that it has named. pausedFor is the cutover
+// checkIn sends one description of this proxy to the member at url, and returns the primary that it has named. pausedFor is the announcement
 // to acknowledge, or empty.
 func (w *Watcher) checkIn(ctx context.Context, url, pausedFor string) (primary string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, topology.StallTimeout)

@@ -186,7 +186,8 @@ func NewWithDeps(c Config, deps Deps) *Node {
 		callbacks: n.publisher.callbacks, dcsPeers: c.ProbeDCSPeers, capabilities: deps.Postgres.Capabilities()}
 	n.prober.client, _ = c.Peers.(replicationProbeClient)
 	n.preparer = &preparer{Env: env, store: n.store, config: n.config, server: n.server, tracer: n.tracer, prober: n.prober,
-		slots: n.slots, pageSender: n.pageSender, isUrgent: func() bool { return n.stopping || n.detaching || n.preferOtherLeaderReason() != "" }}
+		slots: n.slots, pageSender: n.pageSender, report: n.report,
+		isUrgent: func() bool { return n.stopping || n.detaching || n.preferOtherLeaderReason() != "" }}
 	n.rolling = &rollingRestarter{Env: env, store: n.store, server: n.server, lease: n.lease}
 	n.standbySignal = &standbySignalKeeper{Env: serverEnv, guard: n.guard, lease: n.lease, lineage: n.lineage,
 		removesOnExit: c.RemoveStandbySignalOnExit}

@@ -26,6 +26,7 @@ type preparer struct {
 	prober     *prober
 	slots      *replication.Slots
 	pageSender *prewarm.Sender
+	report     *report
 	isUrgent   func() bool // a handover must not wait for prewarming
 
 	current *preparation // nil if there is none

@@ -30,7 +30,8 @@ type report struct {
 	replaced chan struct{}        // the channel Replaced of current
 	task     atomic.Pointer[task] // the task that the published status names, or nil
 	proxies  api.ProxyRegistry
-	cutovers int // how many have been announced
+	// announcements counts the cutovers and preparations that were announced to proxies. preparation is the current one, or 0.
+	announcements, preparation int
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblemReporter
@@ -169,6 +170,7 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 		r.Task = string(policy.RequestReinit)
 	}
 	r.Store = new(n.store.Stats())
+	r.Preparation = n.report.preparation
 	if t := n.tasks.Current; t != nil {
 		r.Task, r.Progress = n.currentTaskName(), t.progress.Load()
 		r.Cutover = t.cutover

@@ -261,7 +261,7 @@ func (n *Node) restartServer(ctx context.Context, r restartParams) error {
 	n.tracer.StartPhase(api.StepBeforeStop)
 	n.scripts.runBeforeStop(ctx, r.stopTimeout)
 	if r.role == postgres.RolePrimary {
-		n.pausePools(ctx, topology.PauseTimeout)
+		n.pauseProxies(ctx, topology.PauseTimeout)
 		n.shortenLeaseAndPauseClients(ctx)
 	}
 	n.tracer.StartPhase(api.StepStop)

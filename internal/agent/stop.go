@@ -145,6 +145,9 @@ func (n *Node) demote(ctx context.Context, d demotionParams) error {
 func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.tracer.StartPhase(api.StepCheckpoint)
 	began := n.host.Now()
+	if !d.prepared && d.unhealthyReason == "" && d.target != cluster.RemotePrimary {
+		n.report.prepareProxies(ctx)
+	}
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
 	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
 	checkpointed := d.prepared && n.host.Now()-began <= maxCheckpointAge
@@ -182,11 +185,11 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.scripts.runBeforeStop(ctx, d.stepTimeout)
 	if d.target != cluster.RemotePrimary {
 		// If a remote cluster takes over, no member of this cluster would resume the clients.
-		poolTimeout := topology.PauseTimeout
+		pauseTimeout := topology.PauseTimeout
 		if d.unhealthyReason != "" { // This is a failover, which no proxy may delay.
-			poolTimeout = 0
+			pauseTimeout = 0
 		}
-		n.pausePools(ctx, poolTimeout)
+		n.pauseProxies(ctx, pauseTimeout)
 		n.shortenLeaseAndPauseClients(ctx)
 	}
 	return ctx.Err() // A fence may have replaced this task and canceled the script.

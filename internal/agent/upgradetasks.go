@@ -62,6 +62,7 @@ func (n *Node) beginUpgradePrimary(ctx context.Context) error {
 // that pg_upgrade starts. It need not, because no client or standby can connect to them.
 func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint64) error {
 	n.tracer.StartPhase(api.StepBeforeStop)
+	n.report.prepareProxies(ctx)
 	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
 	stopRefreshing := n.keepClientsPaused(ctx)
 	defer stopRefreshing()
@@ -95,11 +96,11 @@ func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint
 	})
 }
 
-// keepClientsPaused pauses the pools and calls Config.BeforeDemotion. It repeats that call until stop is called, because its poolers
+// keepClientsPaused pauses the proxies and calls Config.BeforeDemotion. It repeats that call until stop is called, because its poolers
 // resume their clients if they are paused for longer than an ordinary demotion takes. Unlike
 // shortenLeaseAndPauseClients, it does not shorten the lease, which has to survive the I/O load of pg_upgrade.
 func (n *Node) keepClientsPaused(ctx context.Context) (stop func()) {
-	n.pausePools(ctx, topology.PauseTimeout)
+	n.pauseProxies(ctx, topology.PauseTimeout)
 	n.scripts.runBeforeDemotion(ctx)
 	stopped, returned := false, false
 	n.host.Go(func() {

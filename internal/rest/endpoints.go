@@ -172,7 +172,7 @@ func readEndpoints() []Endpoint {
 			{topology.ParamPrimary, "", "The member to which the proxy sends clients."},
 			{topology.ParamPool, "", "If not empty, the stream announces each planned stop of the primary in the field cutover. The " +
 				"leader first waits up to 2 s for its acknowledgment. This requires a proxy token, or write access with the role operator."},
-			{topology.ParamPaused, "", "The value of cutover for which the proxy has paused its pool."},
+			{topology.ParamPaused, "", "The value of cutover or preparation that the proxy acknowledges."},
 		},
 		Result: topology.Snapshot{},
 		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",

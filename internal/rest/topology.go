@@ -115,7 +115,8 @@ func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 	var sent []byte
 	for {
 		snapshot := x.topologySnapshot()
-		snapshot.Cutover = registration.CutoverID(x.report.Cutover)
+		snapshot.Cutover = registration.AnnouncementID(x.report.Cutover)
+		snapshot.Preparation = registration.AnnouncementID(x.report.Preparation)
 		if event := snapshot.Event(); !bytes.Equal(event, sent) {
 			if !send(event) {
 				return nil

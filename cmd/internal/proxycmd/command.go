@@ -6,15 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
-	"os"
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/cmd/internal/keeper"
 	"github.com/pgregent/pgregent/cmd/internal/logging"
-	"github.com/pgregent/pgregent/cmd/internal/pool"
 	"github.com/pgregent/pgregent/ha/proxy"
 	"github.com/pgregent/pgregent/internal/format/pyvalue"
 	"github.com/pgregent/pgregent/internal/sys/hostcache"
@@ -24,11 +22,12 @@ import (
 
 const description = `Forward connections to the cluster's current primary. Run this command on the application's machine.
 
-When the leader changes, the proxy resets the connections to the former one at once, and holds new connections until
-the next one accepts writes. It does not terminate TLS or authenticate clients.
+The proxy has two addresses. Sessions on the kept address, ` + topology.DefaultKeptAddress + `, survive switchovers, restarts and upgrades.
+The proxy logs in for these clients over TLS, and gives each a backend of its own. They need no certificate.
+On --listen, it forwards TLS from end to end, so a change of the primary closes these sessions.
 
-With --pool, it runs the system's PgBouncer in transaction mode in front of itself, and pauses it during planned
-operations, which wait up to 2 s for open transactions. Pass the application's login in PGUSER and PGPASSWORD.
+After a failover, the proxy resets all connections to the former leader at once, and holds new connections until the
+next one accepts writes.
 
 It needs a token from "pgregent token create --proxy", in a file or in the variable ` + tokenVariable + `.
 For a cluster that "pgregent init" did not create, pass --url instead.`
@@ -38,10 +37,8 @@ type options struct {
 	cluster clusterOptions
 	proxy   proxy.Config // proxyConfig adds MaxLag
 
-	hasPool bool
-	pool    pool.Config // run adds the addresses and the login
-
 	listen     string
+	keepListen []string
 	readListen string
 	maxLag     string
 
@@ -50,9 +47,6 @@ type options struct {
 
 // readFlags are the flags that affect only the read port.
 var readFlags = []string{"max-lag", "read-drain-timeout", "site", "read-fallback", "spread-sessions"}
-
-// poolFlags are the flags that affect only the pool.
-var poolFlags = []string{"pool-users", "pool-size", "pgbouncer"}
 
 // Command returns the command, which runs until its context is done. version is logged at startup.
 func Command(version string) *cobra.Command {
@@ -73,29 +67,31 @@ func Command(version string) *cobra.Command {
 					return fmt.Errorf("--%s requires --read-listen", name)
 				}
 			}
-			for _, name := range poolFlags {
-				if c.Flags().Changed(name) && !o.hasPool {
-					return fmt.Errorf("--%s requires --pool", name)
+			kept, err := o.keptListeners(c.Flags().Changed("keep-listen"), c.Flags().Changed("listen"))
+			defer func() {
+				for _, listener := range kept {
+					_ = listener.Close()
 				}
+			}()
+			if err != nil {
+				return err
 			}
 			log, err := logging.Open(logging.Config{JSON: o.logJSON}, c.ErrOrStderr())
 			if err != nil {
 				return err
 			}
 			defer log.Flush()
-			return o.run(c.Context(), c.OutOrStdout(), log.Logger, version)
+			return o.run(c.Context(), kept, log.Logger, version)
 		},
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token, or - for standard input")
 	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
+	f.StringSliceVar(&o.keepListen, "keep-listen", nil, "loopback `address` or Unix socket for sessions that survive maintenance; may be "+
+		"repeated (default: "+topology.DefaultKeptAddress+", unless --listen or --url is given)")
 	f.DurationVar(&o.proxy.Hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
-	f.BoolVar(&o.hasPool, "pool", false, "serve --listen with PgBouncer, which planned operations pause")
-	f.StringVar(&o.pool.UsersFile, "pool-users", "", "`file` of the pool's logins, in the format of PgBouncer's auth_file")
-	f.IntVar(&o.pool.Size, "pool-size", pool.DefaultSize, "`number` of server connections for each user and database")
-	f.StringVar(&o.pool.Program, "pgbouncer", "", "`path` of PgBouncer (default: from PATH or /usr/sbin)")
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
 	f.StringVar(&o.maxLag, "max-lag", fmt.Sprintf("%dMB", topology.DefaultMaxLag>>20),
 		"highest replay lag of a standby that serves reads, as a `size`")
@@ -106,27 +102,32 @@ func Command(version string) *cobra.Command {
 	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,
 		"balance one client's TLS sessions too; its encrypted cancel requests may be lost")
 	f.StringSliceVar(&o.cluster.urls, "url", nil, "`URL` of a member's REST API, instead of a token; may be repeated")
-	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read (operator for --pool)")
+	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read (operator for --keep-listen)")
 	f.StringVar(&o.cluster.passwordFile, "password-file", "", "with --url, the `file` that contains that user's password")
 	f.StringVar(&o.cluster.caFile, "ca-file", "", "with --url, the `file` of the CAs to trust (default: the system's)")
 	f.StringVar(&o.cluster.certFile, "cert-file", "", "with --url, the `file` of a client certificate")
 	f.StringVar(&o.cluster.keyFile, "key-file", "", "with --url, the `file` of that certificate's key")
 	f.BoolVar(&o.logJSON, "log-json", false, "write the log as JSON")
+	c.AddCommand(statusCommand())
 	return c
 }
 
 // run serves clients until ctx is done, and then resets their connections.
-func (o options) run(ctx context.Context, out io.Writer, log *slog.Logger, version string) error {
+func (o options) run(ctx context.Context, kept []net.Listener, log *slog.Logger, version string) error {
 	config, err := o.proxyConfig()
 	if err != nil {
 		return err
+	}
+	if o.listen == "" && o.readListen == "" && len(kept) == 0 {
+		return errors.New("--listen is empty; set it, --keep-listen or --read-listen")
 	}
 	watchConfig, err := o.cluster.watchConfig()
 	if err != nil {
 		return err
 	}
 	watchConfig.Log = log
-	watchConfig.HasPool = o.hasPool
+	// With a token, --listen keeps sessions too.
+	watchConfig.HasPool = len(kept) > 0 || watchConfig.Token != "" && o.listen != ""
 	if o.cluster.stateFile != "" {
 		addressFile := o.cluster.stateFile + ".addresses"
 		hostcache.Load(addressFile)
@@ -141,23 +142,35 @@ func (o options) run(ctx context.Context, out io.Writer, log *slog.Logger, versi
 
 	config.Source = watcher
 	config.Log = log
-	p, err := proxy.New(config)
-	if err != nil {
+	var p *proxy.Proxy
+	var k *keeper.Keeper
+	if watchConfig.HasPool {
+		verifier, err := o.cluster.serverVerifier()
+		if err != nil {
+			return err
+		}
+		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+			return p.DialContext(ctx, network, address)
+		}
+		if k, err = keeper.New(keeper.Config{Cluster: watcher, Dial: dial, TLS: verifier, Hold: config.Hold, Log: log}); err != nil {
+			return err
+		}
+		defer k.Close()
+		config.TakeOver = k.TakeOver
+	}
+	if p, err = proxy.New(config); err != nil {
 		return err
 	}
 	defer func() { _ = p.Close() }()
 	if err := listen(p, proxy.Read, o.readListen, log); err != nil {
 		return fmt.Errorf("--read-listen: %w", err)
 	}
-	if o.hasPool {
-		bouncer, err := o.startPool(ctx, p, watcher, log)
-		if err != nil {
-			return err
-		}
-		defer bouncer.Close()
-		_, _ = io.WriteString(out, bouncer.DriverSettings())
-	} else if err := listen(p, proxy.Primary, o.listen, log); err != nil {
+	if err := listen(p, proxy.Primary, o.listen, log); err != nil {
 		return fmt.Errorf("--listen: %w", err)
+	}
+	for _, listener := range kept {
+		k.Serve(listener)
+		log.Info("listening", "route", "kept", "address", listener.Addr().String())
 	}
 	// The proxy is ready without a primary, because it holds connections. An outage of the cluster must not block the units
 	// that are ordered after it.
@@ -170,21 +183,24 @@ func (o options) run(ctx context.Context, out io.Writer, log *slog.Logger, versi
 	return nil
 }
 
-// startPool serves --listen with a pool that reaches the primary through p.
-func (o options) startPool(ctx context.Context, p *proxy.Proxy, watcher *proxy.Watcher, log *slog.Logger) (*pool.Pool, error) {
-	server, err := p.Listen(proxy.Primary, "127.0.0.1:0")
+// keptListeners opens the kept addresses. Only a proxy with the default --listen has a default one: two proxies would race for it, and an
+// application could reach the wrong cluster. Nor has one with --url, whose user may lack the role operator.
+func (o options) keptListeners(hasKeepListen, hasListen bool) ([]net.Listener, error) {
+	listeners, err := systemdListeners()
 	if err != nil {
 		return nil, err
 	}
-	c := o.pool
-	c.Listen = o.listen
-	c.ServerPort = server.(*net.TCPAddr).Port
-	c.CAFile = o.cluster.caFile
-	c.User, c.Password = os.Getenv("PGUSER"), os.Getenv("PGPASSWORD")
-	c.Hold = o.proxy.Hold
-	c.Cluster = watcher
-	c.Log = log
-	return pool.Start(ctx, c)
+	if !hasKeepListen && !hasListen && listeners == nil && o.cluster.urls == nil {
+		o.keepListen = []string{topology.DefaultKeptAddress}
+	}
+	for _, address := range o.keepListen {
+		listener, err := listenLocally(address)
+		if err != nil {
+			return listeners, fmt.Errorf("--keep-listen: %w", err)
+		}
+		listeners = append(listeners, listener)
+	}
+	return listeners, nil
 }
 
 // serverAddresses returns the addresses of the primary and of the standbys, any of which may become the primary.
@@ -202,9 +218,6 @@ func logPrimaryUntilDone(ctx context.Context, source proxy.Source, log *slog.Log
 	var logged proxy.Server
 	for {
 		current, outdated := source.Topology()
-		if current.Cutover { // Only the logins that the pool has begun still go to the stopping primary.
-			current.Primary = proxy.Server{}
-		}
 		switch current.Primary {
 		case logged:
 		case proxy.Server{}:
@@ -230,10 +243,6 @@ func (o options) proxyConfig() (proxy.Config, error) {
 		return proxy.Config{}, fmt.Errorf("--hold is %v, expected a positive duration such as 30s", o.proxy.Hold)
 	case o.proxy.ReadDrainTimeout <= 0:
 		return proxy.Config{}, fmt.Errorf("--read-drain-timeout is %v, expected a positive duration such as 5m", o.proxy.ReadDrainTimeout)
-	case o.hasPool && len(o.cluster.urls) > 0 && o.cluster.caFile == "":
-		return proxy.Config{}, errors.New("--pool with --url requires --ca-file, against which it verifies the server")
-	case o.listen == "" && o.readListen == "":
-		return proxy.Config{}, errors.New("--listen is empty; set it or --read-listen")
 	}
 	o.proxy.MaxLag = maxLag
 	return o.proxy, nil

@@ -44,28 +44,31 @@ func TestInvalidOptions(t *testing.T) {
 	const url = "--url http://127.0.0.1:1 "
 
 	for args, want := range map[string]string{
-		"":                                        "token create --proxy",
-		secret:                                    "takes no arguments",
-		"--token-file " + secret:                  "cannot read the file of --token-file",
-		"--token-file " + file:                    "token",
-		"--token-file " + writeFile(t, "\n"):      "is empty",
-		"--ca-file " + file:                       "require --url",
-		"--url http://user:" + secret + "@pg1":    "contains a user name",
-		url + "--token-file " + file:              "cannot be combined",
-		url + "--username monitor":                "must be given together",
-		url + "--ca-file " + file:                 "no certificate",
-		url + "--cert-file " + file:               "--cert-file and --key-file",
-		url + "--hold 0s":                         "--hold is 0s",
-		url + "--pool-size 5":                     "--pool-size requires --pool",
-		url + "--pool":                            "requires --ca-file",
-		url + "--site east":                       "--site requires --read-listen",
-		url + "--read-listen :0 --max-lag 0":      `--max-lag is "0"`,
-		url + "--read-listen :0 --max-lag 5s":     `--max-lag is "5s"`,
-		url + "--listen=":                         "--listen is empty",
-		url + "--listen " + taken.Addr().String(): "--listen: ",
+		"":                                             "token create --proxy",
+		secret:                                         "takes no arguments",
+		"--token-file " + secret:                       "cannot read the file of --token-file",
+		"--token-file " + file:                         "token",
+		"--token-file " + writeFile(t, "\n"):           "is empty",
+		"--ca-file " + file:                            "require --url",
+		"--url http://user:" + secret + "@pg1":         "contains a user name",
+		url + "--token-file " + file:                   "cannot be combined",
+		url + "--username monitor":                     "must be given together",
+		url + "--ca-file " + file:                      "no certificate",
+		url + "--cert-file " + file:                    "--cert-file and --key-file",
+		url + "--hold 0s":                              "--hold is 0s",
+		url + "--keep-listen 0.0.0.0:5431":             "specify a loopback address",
+		url + "--keep-listen 5431":                     "specify a loopback address",
+		url + "--keep-listen " + t.TempDir():           "is a directory",
+		url + "--keep-listen " + file:                  "--keep-listen: ",
+		url + "--keep-listen " + taken.Addr().String(): "--keep-listen: ",
+		url + "--site east":                            "--site requires --read-listen",
+		url + "--read-listen :0 --max-lag 0":           `--max-lag is "0"`,
+		url + "--read-listen :0 --max-lag 5s":          `--max-lag is "5s"`,
+		url + "--listen=":                              "--listen is empty",
+		url + "--listen " + taken.Addr().String():      "--listen: ",
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		err := execute(ctx, io.Discard, strings.Fields(args)...)
+		err := execute(ctx, io.Discard, strings.Fields("--keep-listen= "+args)...)
 		cancel()
 		require.ErrorContains(t, err, want, args)
 		require.NotContains(t, err.Error(), secret, args)

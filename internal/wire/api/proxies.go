@@ -26,7 +26,7 @@ type ProxyStream struct {
 	checkedInAt time.Time
 	// poolSecret is sent only on this stream, so that no other caller can acknowledge its pause. It is empty without a pool.
 	poolSecret string
-	pausedFor  string // the ID of the last cutover that the proxy has acknowledged
+	pausedFor  string // the ID of the last announcement that the proxy has acknowledged
 }
 
 // Add registers a stream of p. The caller must remove it.
@@ -41,8 +41,8 @@ func (r *ProxyRegistry) Add(p health.Proxy, hasPool bool) *ProxyStream {
 	return s
 }
 
-// CheckIn records that a registered proxy is alive, and where it points. pausedFor is the ID of the cutover for which it has
-// paused its pool, or empty.
+// CheckIn records that a registered proxy is alive, and where it points. pausedFor is the ID of the announcement that it
+// acknowledges, or empty.
 func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,25 +57,25 @@ func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string) {
 	}
 }
 
-// UnpausedPools returns the proxies that have a pool and have not yet confirmed its pause. cutover is the Report.Cutover of the
-// planned stop that waits for them.
-func (r *ProxyRegistry) UnpausedPools(cutover int) (proxies []health.Proxy) {
+// Unconfirmed returns the proxies that have a pool and have not yet acknowledged a Report.Cutover or Report.Preparation. It omits
+// those that have not checked in for maxSilence.
+func (r *ProxyRegistry) Unconfirmed(announcement int, maxSilence time.Duration) (proxies []health.Proxy) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.streams {
-		if id := s.CutoverID(cutover); id != "" && id != s.pausedFor {
+		if id := s.AnnouncementID(announcement); id != "" && id != s.pausedFor && time.Since(s.checkedInAt) < maxSilence {
 			proxies = append(proxies, s.proxy)
 		}
 	}
 	return UniqueProxies(proxies)
 }
 
-// CutoverID returns the text that announces Report.Cutover on this stream. It is empty if s is nil or has no pool.
-func (s *ProxyStream) CutoverID(cutover int) string {
-	if s == nil || s.poolSecret == "" || cutover == 0 {
+// AnnouncementID returns the text for a Report.Cutover or Report.Preparation on this stream. It is empty if s is nil or has no pool.
+func (s *ProxyStream) AnnouncementID(announcement int) string {
+	if s == nil || s.poolSecret == "" || announcement == 0 {
 		return ""
 	}
-	return s.poolSecret + strconv.Itoa(cutover)
+	return s.poolSecret + strconv.Itoa(announcement)
 }
 
 // List returns the proxies in the order of their names.

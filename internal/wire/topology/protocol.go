@@ -40,13 +40,18 @@ const (
 	CheckInTimeout  = 70 * time.Second
 )
 
-// A proxy that has a connection pool sets ParamPool in the request for a stream. When it has paused the pool for a cutover, it checks in
-// with the Snapshot.Cutover of that stream in ParamPaused. The leader waits for that for at most PauseTimeout.
+// A proxy that keeps sessions, or has a connection pool, sets ParamPool in the request for a stream. When it has paused its clients for a
+// cutover, it checks in with the Snapshot.Cutover of that stream in ParamPaused. The leader waits for that for at most PauseTimeout.
+//
+// It acknowledges a Snapshot.Preparation in the same way, and checks in every PrepareCheckInInterval until then. The leader waits for at
+// most PrepareTimeout, but not for a proxy that has been silent for PauseTimeout.
 const (
 	ParamPool   = "pool"
 	ParamPaused = "paused"
 
-	PauseTimeout = 2 * time.Second
+	PauseTimeout           = 2 * time.Second
+	PrepareTimeout         = 30 * time.Second
+	PrepareCheckInInterval = PauseTimeout / 4
 )
 
 const (

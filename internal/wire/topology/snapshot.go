@@ -29,6 +29,8 @@ type Snapshot struct {
 	// Cutover is not empty while the member announces a planned stop of its primary. Only the stream of a proxy that has a pool
 	// receives it. The proxy sends it back once its pool is paused.
 	Cutover string `json:"cutover,omitempty"`
+	// Preparation is like Cutover, for the step before it: the proxy disconnects its idle sessions while the primary still serves.
+	Preparation string `json:"preparation,omitempty"`
 }
 
 // Member describes a data member.

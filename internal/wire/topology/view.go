@@ -30,13 +30,13 @@ type received struct {
 // Routes says where clients go.
 type Routes struct {
 	Term Term
-	// Primary is zero while no server is known to accept writes. While a cutover is announced, it can be a leader that is stopping.
+	// Primary is zero while no server is known to accept writes, and while a cutover is announced.
 	Primary Member
 	// Standbys is sorted by name.
 	Standbys []Member
-	// Cutover reports whether the leader announces a cutover. Only an open stream counts, because a leader that has failed cannot
-	// withdraw its announcement.
-	Cutover bool
+	// Cutover and Preparing report whether the leader announces a cutover, or its preparation. Only an open stream counts, because a
+	// leader that has failed cannot withdraw its announcement.
+	Cutover, Preparing bool
 }
 
 // NewView returns a view that ignores the claims of terms before known, which may be zero.
@@ -132,12 +132,16 @@ func (v *View) Routes() Routes {
 	primary := v.primary(all)
 	leader, _ := v.leaderSnapshot(all)
 	cutover := leader.Cutover != "" && !leader.isLost
-	if cutover && leader.Self.Role == RoleNone {
-		// The leader gives up its role before it announces a cutover, but its server runs until the pools have paused. A pool must
-		// complete its logins before it can pause, so they must not be held. Once paused, it begins none.
+	preparing := leader.Preparation != "" && !leader.isLost
+	switch {
+	case cutover:
+		primary = Member{}
+	case preparing && leader.Self.Role == RoleNone:
+		// A leader whose agent is stopping gives up its role before the preparation. A session that was disconnected too early
+		// must not wait for all the others.
 		primary = leader.Self
 	}
-	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: cutover}
+	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: cutover, Preparing: preparing}
 }
 
 func (v *View) primary(all []received) Member {

@@ -35,14 +35,17 @@ func routesAfter(known Term, steps ...step) Routes {
 	return v.Routes()
 }
 
-// TestLoginsReachLeaderDuringCutover checks that a pool can complete a login that began after the leader gave up its role.
-func TestLoginsReachLeaderDuringCutover(t *testing.T) {
+// TestLoginsReachLeaderDuringPreparation checks that a session can reconnect after the leader gave up its role, until the cutover.
+func TestLoginsReachLeaderDuringPreparation(t *testing.T) {
 	announces := func(role Role) step {
 		return func(v *View) {
-			v.Receive("a", Snapshot{Term: term(1, "a"), Self: Member{Name: "a", Role: role}, Cutover: "1"})
+			v.Receive("a", Snapshot{Term: term(1, "a"), Self: Member{Name: "a", Role: role}, Preparation: "1"})
 		}
 	}
 	require.Equal(t, "a", routesAfter(Term{}, announces(RoleNone)).Primary.Name)
+	require.Zero(t, routesAfter(Term{}, func(v *View) {
+		v.Receive("a", Snapshot{Term: term(1, "a"), Self: Member{Name: "a", Role: RolePrimary}, Cutover: "2"})
+	}).Primary)
 	require.Zero(t, routesAfter(Term{}, announces(RoleStandby)).Primary)
 	require.Zero(t, routesAfter(Term{}, announces(RoleNone), lose("a")).Primary)
 	require.Zero(t, routesAfter(Term{}, announces(RoleNone), says("a", RoleNone, term(1, "a"))).Primary)

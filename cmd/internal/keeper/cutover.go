@@ -1,0 +1,251 @@
+package keeper
+
+import (
+	"context"
+	"crypto/tls"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/proxy"
+	"github.com/pgregent/pgregent/internal/pg/sessionstate"
+	"github.com/pgregent/pgregent/internal/wire/topology"
+)
+
+const (
+	// idleAfter is how long a session must have been unused to be disconnected before the pause.
+	idleAfter = time.Second
+	// concurrentReads limits the sessions whose state is read at once while the primary serves other clients.
+	concurrentReads = 4
+	// busyTimeout is how long a preparation waits for the end of a transaction.
+	busyTimeout = 100 * time.Millisecond
+)
+
+// A term is a time during which sessions may connect to one primary.
+type term struct {
+	ctx     context.Context
+	end     context.CancelFunc
+	primary proxy.Server
+	cas     string
+	tls     *tls.Config
+}
+
+func (k *Keeper) requestHold() time.Duration { return max(k.Hold, minRequestHold) }
+
+// follow reacts to the cluster's topology until the keeper is closed.
+func (k *Keeper) follow() {
+	var endPreparation, resume func() // not nil during a preparation or a pause
+	var leadership string
+	for k.ctx.Err() == nil {
+		current, outdated := k.Cluster.Topology()
+		hasPrimary := current.Primary.Address != "" && !current.Cutover
+		if hasPrimary {
+			if resume == nil && leadership != current.Term {
+				k.closeDisconnected()
+			}
+			leadership = current.Term
+		}
+		k.setTerm(current, hasPrimary)
+		switch {
+		case current.Cutover && resume == nil:
+			resume = k.start(k.pause)
+		case hasPrimary && resume != nil:
+			resume()
+			resume = nil
+		}
+		switch {
+		case current.Preparing && endPreparation == nil:
+			endPreparation = k.start(k.prepare)
+		case !current.Preparing && endPreparation != nil:
+			endPreparation()
+			endPreparation = nil
+		}
+		select {
+		case <-outdated:
+		case <-k.ctx.Done():
+		}
+	}
+}
+
+// start runs f in the background. stop cancels it, and waits until it has returned.
+func (k *Keeper) start(f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(k.ctx)
+	done := make(chan struct{})
+	k.tasks.Go(func() {
+		defer close(done)
+		f(ctx)
+	})
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+func (k *Keeper) setTerm(current proxy.Topology, hasPrimary bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if t := k.term; t != nil {
+		if hasPrimary && t.primary.Address == current.Primary.Address && t.cas == current.CACertificates {
+			return
+		}
+		t.end()
+		k.term = nil
+	}
+	if hasPrimary {
+		k.term = &term{primary: current.Primary, cas: current.CACertificates, tls: k.TLS(current)}
+		k.term.ctx, k.term.end = context.WithCancel(k.ctx)
+		close(k.changed)
+		k.changed = make(chan struct{})
+	}
+}
+
+// awaitTerm waits until there is a primary.
+func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
+	for ctx.Err() == nil {
+		k.mu.Lock()
+		t, changed := k.term, k.changed
+		k.mu.Unlock()
+		if t != nil {
+			return t, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil, context.Cause(ctx)
+}
+
+func (k *Keeper) allSessions() []*session {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.sessions))
+}
+
+// closeDisconnected ends the sessions that have not been used since an earlier cutover. A failover may have lost commits, and a closed
+// connection is how an application learns of it. The router closes the sessions that have a backend.
+func (k *Keeper) closeDisconnected() {
+	for _, s := range k.allSessions() {
+		s.mu.Lock()
+		if s.state != nil {
+			s.end(errFailover)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// forEachSession calls f for a few sessions at a time, until ctx is done.
+func (k *Keeper) forEachSession(ctx context.Context, f func(*session)) {
+	var running sync.WaitGroup
+	slots := make(chan struct{}, concurrentReads)
+	for _, s := range k.allSessions() {
+		if slots <- struct{}{}; ctx.Err() != nil {
+			break
+		}
+		running.Go(func() {
+			f(s)
+			<-slots
+		})
+	}
+	running.Wait()
+}
+
+// prepare disconnects the idle sessions. It reads the state of the others too, because their backends then have the catalogs in their
+// caches, and are several times faster during the pause.
+func (k *Keeper) prepare(ctx context.Context) {
+	k.forEachSession(ctx, func(s *session) { _ = s.examine(ctx, busyTimeout, true) })
+	k.Cluster.SetPrepared(true)
+	<-ctx.Done()
+	k.Cluster.SetPrepared(false)
+}
+
+// examine returns why the session cannot be moved, or nil. It waits for the end of a transaction for at most patience.
+func (s *session) examine(ctx context.Context, patience time.Duration, disconnectsIdle bool) error {
+	if s.startup.isReplication() {
+		return sessionstate.Replication
+	}
+	s.mu.Lock()
+	isIdle := time.Since(s.usedAt) >= idleAfter
+	s.mu.Unlock()
+	waiting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	b, err := s.claim(waiting)
+	if err != nil {
+		return busy
+	}
+	defer s.release()
+	if b == nil {
+		return nil
+	}
+	ctx, cancel = context.WithTimeout(ctx, topology.PauseTimeout)
+	defer cancel()
+	state, err := s.readState(ctx, b)
+	if err == nil && disconnectsIdle && isIdle {
+		s.disconnect(b, state)
+		select { // The exits of thousands of backends would compete with the cutover.
+		case <-b.done:
+		case <-ctx.Done():
+		}
+	}
+	return err
+}
+
+// pause stops every session between two transactions, and then tells the leader. It lasts until ctx is done.
+func (k *Keeper) pause(ctx context.Context) {
+	began, sessions := time.Now(), k.allSessions()
+	var draining, holding sync.WaitGroup
+	for _, s := range sessions {
+		draining.Add(1)
+		holding.Go(func() { s.pause(ctx, draining.Done) })
+	}
+	draining.Wait()
+	k.Cluster.SetPaused(true)
+	if len(sessions) > 0 && ctx.Err() == nil {
+		k.Log.Info("paused the sessions for a cutover", "drain_time", time.Since(began).Round(time.Millisecond))
+	}
+	<-ctx.Done()
+	k.Cluster.SetPaused(false)
+	holding.Wait()
+	if len(sessions) > 0 {
+		k.Log.Info("resumed the sessions", "duration", time.Since(began).Round(time.Millisecond))
+	}
+}
+
+// pause disconnects the session at the end of its transaction, and calls drained. A session that cannot be moved keeps its backend, and
+// is held until ctx is done. So it ends when the server stops, and continues if the cutover is called off.
+func (s *session) pause(ctx context.Context, drained func()) {
+	if !s.startup.isReplication() { // The server's shutdown waits for the acknowledgments of a replication client.
+		s.setObstacle(busy)
+		if b, err := s.claim(ctx); err == nil {
+			defer s.release()
+			if err = s.leave(ctx, b); err == nil {
+				s.setObstacle(nil)
+				drained()
+				return
+			}
+			s.setObstacle(err)
+		}
+	}
+	drained()
+	<-ctx.Done()
+	s.setObstacle(nil)
+}
+
+// leave disconnects a claimed session from b, which may be nil. It does not wait for the backend to exit.
+func (s *session) leave(ctx context.Context, b *backend) error {
+	if b == nil {
+		return nil
+	}
+	state, err := s.readState(ctx, b)
+	if err == nil {
+		s.disconnect(b, state)
+	}
+	return err
+}
+
+func (s *session) setObstacle(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.obstacle = err
+}

@@ -1,0 +1,48 @@
+package proxycmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/cmd/internal/keeper"
+	"github.com/pgregent/pgregent/internal/wire/topology"
+)
+
+func statusCommand() *cobra.Command {
+	var address string
+	var asJSON bool
+	c := &cobra.Command{
+		Use:   "status",
+		Short: "Show how many kept sessions a switchover would move, and how many it would close",
+		Long: `Ask the proxy on this machine what a switchover would do to its kept sessions. The proxy reads the state of each
+session between two transactions. Sessions that it only forwards are not counted; a switchover closes all of them.`,
+		Example: "  pgregent proxy status",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			status, err := keeper.RequestStatus(c.Context(), networkOf(address), address)
+			if err != nil {
+				return fmt.Errorf("%w; start the proxy, or pass its kept address with --address", err)
+			}
+			out := c.OutOrStdout()
+			if asJSON {
+				return json.NewEncoder(out).Encode(status)
+			}
+			closed, reasons := 0, ""
+			for _, reason := range slices.Sorted(maps.Keys(status.Unmovable)) {
+				closed += status.Unmovable[reason]
+				reasons += fmt.Sprintf("  %s: %d\n", reason, status.Unmovable[reason])
+			}
+			_, err = fmt.Fprintf(out, "Primary: %s\nKept sessions that a switchover would move: %d\nKept sessions that it would close: %d\n%s",
+				cmp.Or(status.Primary, "none"), status.Movable, closed, reasons)
+			return err
+		},
+	}
+	c.Flags().StringVar(&address, "address", topology.DefaultKeptAddress, "the proxy's kept `address`, or the path of its Unix socket")
+	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return c
+}

@@ -1,0 +1,73 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/agent/sched"
+	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/internal/wire/topology"
+)
+
+const (
+	// proxyPollInterval is short because the clients of the proxies that are already paused wait meanwhile.
+	proxyPollInterval = 2 * time.Millisecond
+	maxLoggedProxies  = 8
+)
+
+// prepareProxies asks the proxies that keep sessions to disconnect the idle ones, while the primary still serves the others. The
+// pause and the shutdown would otherwise grow with their number. It waits as long as a proxy keeps checking in, up to
+// topology.PrepareTimeout.
+func (r *report) prepareProxies(ctx context.Context) {
+	id := r.announcements + 1
+	if len(r.proxies.Unconfirmed(id, topology.CheckInTimeout)) == 0 {
+		return
+	}
+	r.announcements = id
+	r.setPreparation(id)
+	began := r.Host.Now()
+	for sched.Sleep(ctx, r.Host, proxyPollInterval) {
+		elapsed := r.Host.Now() - began
+		mayRespond := elapsed < topology.PauseTimeout && len(r.proxies.Unconfirmed(id, topology.CheckInTimeout)) > 0
+		isWorking := elapsed < topology.PrepareTimeout && len(r.proxies.Unconfirmed(id, topology.PauseTimeout)) > 0
+		if !mayRespond && !isWorking {
+			break
+		}
+	}
+	if r.preparation == id { // No other preparation has replaced this one.
+		r.setPreparation(0)
+	}
+}
+
+func (r *report) setPreparation(id int) {
+	r.preparation = id
+	r.update(func(now *api.Report) { now.Preparation = id })
+}
+
+// pauseProxies announces a cutover to the proxies that keep sessions, and waits until all have paused them or timeout has passed.
+// The current task calls it before a graceful stop of the primary. The announcement is part of the task's report, so it ends when
+// PostgreSQL has been observed after the task, or when a fence replaces the task.
+//
+// Safety: a proxy controls only how much of timeout is used. The loop renews the lease meanwhile, no decision reads an
+// acknowledgment, and a fence cancels ctx.
+func (n *Node) pauseProxies(ctx context.Context, timeout time.Duration) {
+	if ctx.Err() != nil {
+		return
+	}
+	n.report.announcements++
+	cutover, deadline := n.report.announcements, n.host.Now()+timeout
+	n.tasks.Current.cutover = cutover
+	n.report.update(func(r *api.Report) { r.Cutover = cutover })
+	var unpaused []health.Proxy
+	for {
+		unpaused = n.report.proxies.Unconfirmed(cutover, topology.CheckInTimeout)
+		if len(unpaused) == 0 || n.host.Now() >= deadline || !sched.Sleep(ctx, n.host, proxyPollInterval) {
+			break
+		}
+	}
+	for _, p := range unpaused[:min(len(unpaused), maxLoggedProxies)] {
+		n.log.Warn("a proxy has not confirmed its pause; its open transactions may fail", "proxy", p.Name, "address", p.Address,
+			"timeout", timeout, "unconfirmed_proxies", len(unpaused))
+	}
+}
