@@ -2,6 +2,7 @@
 version: "2"
 run:
   timeout: 20m
+  build-tags: [regress]
 issues:
   max-issues-per-linter: 0
   max-same-issues: 0

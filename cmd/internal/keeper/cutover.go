@@ -18,8 +18,10 @@ const (
 	idleAfter = time.Second
 	// concurrentReads limits the sessions whose state is read at once while the primary serves other clients.
 	concurrentReads = 4
-	// busyTimeout is how long a preparation waits for the end of a transaction.
+	// busyTimeout is how long a preparation waits for the end of a transaction, and a pause for a request that may remove an obstacle.
 	busyTimeout = 100 * time.Millisecond
+	// maxGracePeriod is how long a pause lets a session continue for that purpose.
+	maxGracePeriod = topology.PauseTimeout / 2
 )
 
 // A term is a time during which sessions may connect to one primary.
@@ -154,7 +156,12 @@ func (k *Keeper) forEachSession(ctx context.Context, f func(*session)) {
 // prepare disconnects the idle sessions. It reads the state of the others too, because their backends then have the catalogs in their
 // caches, and are several times faster during the pause.
 func (k *Keeper) prepare(ctx context.Context) {
-	k.forEachSession(ctx, func(s *session) { _ = s.examine(ctx, busyTimeout, true) })
+	k.forEachSession(ctx, func(s *session) {
+		obstacle := s.examine(ctx, busyTimeout, true)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.examined = obstacle
+	})
 	k.Cluster.SetPrepared(true)
 	<-ctx.Done()
 	k.Cluster.SetPrepared(false)
@@ -215,21 +222,52 @@ func (k *Keeper) pause(ctx context.Context) {
 // pause disconnects the session at the end of its transaction, and calls drained. A session that cannot be moved keeps its backend, and
 // is held until ctx is done. So it ends when the server stops, and continues if the cutover is called off.
 func (s *session) pause(ctx context.Context, drained func()) {
-	if !s.startup.isReplication() { // The server's shutdown waits for the acknowledgments of a replication client.
+	began, obstacle := time.Now(), error(sessionstate.Replication)
+	// The server's shutdown waits for the acknowledgments of a replication client, so that must not be held.
+	for mayContinue := true; !s.startup.isReplication(); {
 		s.setObstacle(busy)
-		if b, err := s.claim(ctx); err == nil {
-			defer s.release()
-			if err = s.leave(ctx, b); err == nil {
-				s.setObstacle(nil)
-				drained()
-				return
-			}
-			s.setObstacle(err)
+		b, err := s.claim(ctx)
+		if obstacle = busy; err != nil {
+			break
 		}
+		obstacle = s.leave(ctx, b)
+		if !mayContinue || time.Since(began) > maxGracePeriod || !s.maySoonRelease(obstacle) {
+			defer s.release()
+			break
+		}
+		mayContinue = s.admitOneRequest(ctx)
 	}
+	s.setObstacle(obstacle)
 	drained()
-	<-ctx.Done()
-	s.setObstacle(nil)
+	if obstacle != nil {
+		<-ctx.Done()
+		s.setObstacle(nil)
+	}
+}
+
+var releasable = []error{sessionstate.AdvisoryLock, sessionstate.HeldCursor, sessionstate.TemporaryObjects}
+
+// maySoonRelease reports whether obstacle is of a kind that applications hold across a few transactions, as Django does with the cursor of
+// an iterator. One that the preparation has found too is probably permanent, and not worth a longer pause for everybody.
+func (s *session) maySoonRelease(obstacle error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return obstacle != s.examined && slices.Contains(releasable, obstacle)
+}
+
+// admitOneRequest releases a claimed session, and reports whether its client has a request, or sends one within busyTimeout.
+func (s *session) admitOneRequest(ctx context.Context) bool {
+	released := time.Now()
+	s.release()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	timeout := busyTimeout
+	if s.cancelHeld != nil {
+		timeout = maxGracePeriod
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return s.await(ctx, func() bool { return s.usedAt.After(released) }) == nil
 }
 
 // leave disconnects a claimed session from b, which may be nil. It does not wait for the backend to exit.

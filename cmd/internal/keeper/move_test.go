@@ -132,6 +132,7 @@ func TestMove(t *testing.T) {
 		"StaleStatements":    testStaleStatements,
 		"BoundName":          testBoundName,
 		"OpenTransaction":    testOpenTransaction,
+		"BriefObstacle":      testBriefObstacle,
 		"EndlessPipeline":    testEndlessPipeline,
 		"ExtendedCopy":       testExtendedCopy,
 		"LockedOutRole":      testLockedOutRole,
@@ -238,6 +239,27 @@ func testOpenTransaction(t *testing.T, r *rig) {
 	r.promote()
 	require.NoError(t, <-held)
 	require.Equal(t, "6", run(t, open, "SELECT sum(n) FROM t"))
+}
+
+// The cutover finds an advisory lock, which the client's next request releases.
+func testBriefObstacle(t *testing.T, r *rig) {
+	conn := r.open()
+	run(t, conn, "SELECT pg_advisory_lock(1)")
+	s := r.allSessions()[0]
+	_, err := s.claim(t.Context()) // This keeps the request from overtaking the cutover.
+	require.NoError(t, err)
+	unlocked := runInBackground(t, conn, "SELECT pg_advisory_unlock(1)")
+	r.awaitHeld()
+	r.announce()
+	r.await("the cutover claims the session", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.claims == 2
+	})
+	s.release()
+	r.switchover()
+	require.NoError(t, <-unlocked)
+	require.NotEqual(t, fmt.Sprint(conn.PID()), run(t, conn, "SELECT pg_backend_pid()"))
 }
 
 // The client always has requests in flight, so the session is idle only if the keeper holds them.

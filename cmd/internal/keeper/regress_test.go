@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -67,9 +66,9 @@ func runRegressionSuite(t *testing.T, outcomes *moveOutcomes) string {
 		"--max-connections=1", "--host", host, "--port", port, "--user=postgres")
 	cmd.Dir = out
 	text, _ := cmd.CombinedOutput()
-	lines := strings.Split(string(text), "\n")
-	t.Logf("against the expected files: %s", regexp.MustCompile(`(?m)^.*(FAILED|tests (passed|failed)).*$`).FindAllString(string(text), -1))
-	require.Greater(t, len(lines), 217, "%s", text)
+	if outcomes == nil {
+		require.Contains(t, string(text), "tests passed.", "without moves, every test must print what PostgreSQL expects")
+	}
 	return filepath.Join(out, "results")
 }
 

@@ -45,9 +45,7 @@ func (s *session) forward(data []byte) (n int, err error) {
 		return 0, err
 	}
 	s.usedAt = time.Now()
-	if s.claims > 0 {
-		s.changed.Broadcast()
-	}
+	s.changed.Broadcast()
 	b := s.backend
 	b.writing.Lock()
 	s.mu.Unlock()

@@ -53,9 +53,7 @@ func (s *session) relayResponses(b *backend) {
 			s.mu.Unlock()
 			return
 		}
-		if s.claims > 0 {
-			s.changed.Broadcast()
-		}
+		s.changed.Broadcast()
 		if len(data) == 0 {
 			s.mu.Unlock()
 			continue

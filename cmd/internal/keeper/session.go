@@ -63,6 +63,7 @@ type session struct {
 	claims     int                 // how many goroutines have claimed the session, or wait to
 	isClaimed  bool
 	cancelHeld context.CancelCauseFunc // not nil while a request is held
+	examined   error                   // the obstacle that the last preparation has found
 	obstacle   error                   // why the current cutover cannot move the session
 }
 
@@ -79,6 +80,7 @@ func (s *session) run(isRefusedWithoutTLS bool) {
 	k.register(s)
 	defer k.unregister(s)
 	defer s.end(errClosed)
+	defer context.AfterFunc(s.ctx, s.interrupt)()
 	if err := s.open(); err != nil {
 		s.refuse(err)
 		return
@@ -86,8 +88,6 @@ func (s *session) run(isRefusedWithoutTLS bool) {
 	if isRefusedWithoutTLS {
 		k.refused.Store(s.startup.account(), true)
 	}
-	stop := context.AfterFunc(s.ctx, s.interrupt)
-	defer stop()
 	s.end(s.relayRequests())
 	s.close(context.Cause(s.ctx))
 }

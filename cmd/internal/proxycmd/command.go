@@ -30,7 +30,10 @@ After a failover, the proxy resets all connections to the former leader at once,
 next one accepts writes.
 
 It needs a token from "pgregent token create --proxy", in a file or in the variable ` + tokenVariable + `.
-For a cluster that "pgregent init" did not create, pass --url instead.`
+For a cluster that "pgregent init" did not create, pass --url instead.
+
+With --listen or --url, there is no kept address unless --keep-listen names one.
+With --url, that needs the role operator.`
 
 // options holds the command's flags.
 type options struct {
@@ -87,9 +90,8 @@ func Command(version string) *cobra.Command {
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.cluster.tokenFile, "token-file", "", "`file` that contains the proxy token, or - for standard input")
-	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` for connections to the primary")
-	f.StringSliceVar(&o.keepListen, "keep-listen", nil, "loopback `address` or Unix socket for sessions that survive maintenance; may be "+
-		"repeated (default: "+topology.DefaultKeptAddress+", unless --listen or --url is given)")
+	f.StringVar(&o.listen, "listen", "127.0.0.1:5432", "`address` that forwards connections to the primary")
+	f.StringSliceVar(&o.keepListen, "keep-listen", nil, "loopback `address` or Unix socket for kept sessions; may be repeated")
 	f.DurationVar(&o.proxy.Hold, "hold", topology.DefaultHold, "how long a new connection waits for a server")
 	f.StringVar(&o.cluster.stateFile, "state-file", "", "`file` in which to remember the members and the CA across restarts")
 	f.StringVar(&o.readListen, "read-listen", "", "`address` for connections to the standbys")
@@ -102,7 +104,7 @@ func Command(version string) *cobra.Command {
 	f.BoolVar(&o.proxy.SpreadSessions, "spread-sessions", false,
 		"balance one client's TLS sessions too; its encrypted cancel requests may be lost")
 	f.StringSliceVar(&o.cluster.urls, "url", nil, "`URL` of a member's REST API, instead of a token; may be repeated")
-	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read (operator for --keep-listen)")
+	f.StringVar(&o.cluster.username, "username", "", "with --url, the `name` of a REST API user with the role read")
 	f.StringVar(&o.cluster.passwordFile, "password-file", "", "with --url, the `file` that contains that user's password")
 	f.StringVar(&o.cluster.caFile, "ca-file", "", "with --url, the `file` of the CAs to trust (default: the system's)")
 	f.StringVar(&o.cluster.certFile, "cert-file", "", "with --url, the `file` of a client certificate")

@@ -14,22 +14,23 @@ import (
 )
 
 func statusCommand() *cobra.Command {
-	var address string
-	var asJSON bool
+	var address, format string
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show how many kept sessions a switchover would move, and how many it would close",
 		Long: `Ask the proxy on this machine what a switchover would do to its kept sessions. The proxy reads the state of each
 session between two transactions. Sessions that it only forwards are not counted; a switchover closes all of them.`,
-		Example: "  pgregent proxy status",
-		Args:    cobra.NoArgs,
+		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			if format != "pretty" && format != "json" {
+				return fmt.Errorf("--format is %q, expected pretty or json", format)
+			}
 			status, err := keeper.RequestStatus(c.Context(), networkOf(address), address)
 			if err != nil {
 				return fmt.Errorf("%w; start the proxy, or pass its kept address with --address", err)
 			}
 			out := c.OutOrStdout()
-			if asJSON {
+			if format == "json" {
 				return json.NewEncoder(out).Encode(status)
 			}
 			closed, reasons := 0, ""
@@ -43,6 +44,6 @@ session between two transactions. Sessions that it only forwards are not counted
 		},
 	}
 	c.Flags().StringVar(&address, "address", topology.DefaultKeptAddress, "the proxy's kept `address`, or the path of its Unix socket")
-	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: pretty, json")
 	return c
 }
