@@ -99,7 +99,7 @@ var (
 	setTarget = regexp.MustCompile(`(?i)^\s*` + setScope + `(` + settingName + `)`)
 	// computedTarget matches a name that format, || or concat completes, or that a comment or a Unicode escape hides.
 	computedTarget = regexp.MustCompile(`(?i)^(?:\s+` + setScope + `(?:[\w."]*(?:` + placeholder + `|` + endOfString + `\|\|)|(?:[\w."]*\.)?` +
-		endOfString + `,|u&)|\s*` + setScope + `(?:[\w"]+\s*\.\s*)*(?:/\*|--)|'+\s*\|\||\s{200})`)
+		endOfString + `,|u&)|\s*` + setScope + `(?:[\w"]+\s*\.\s*)*[\w"]*\s*(?:/\*|--)|'+\s*\|\||\s{200})`)
 	firstArgument = regexp.MustCompile(`^"?\s*\([\s(]*(?:'+(` + settingName + `)'+|\$(\d{1,4}))[\s)]*(?:::[\w ."]+)?[\s)]*[,)]`)
 	callOrComment = regexp.MustCompile(`^"?\s*(?:\(|/\*|--|$)`)
 	loadTarget    = regexp.MustCompile(`^\s+(?:'+[\w$/]|` + placeholder + `|'\s*\|\|)`)
