@@ -171,7 +171,8 @@ func readEndpoints() []Endpoint {
 			{topology.ParamName, "", "The proxy's name."},
 			{topology.ParamPrimary, "", "The member to which the proxy sends clients."},
 			{topology.ParamPool, "", "If not empty, the stream announces each planned stop of the primary in the field cutover. The " +
-				"leader first waits up to 2 s for its acknowledgment. This requires a proxy token, or write access with the role operator."},
+				"leader first waits up to 2 s for its acknowledgment, and before that for the acknowledgment of the field preparation. " +
+				"This requires a proxy token, or write access with the role operator."},
 			{topology.ParamPaused, "", "The value of cutover or preparation that the proxy acknowledges."},
 		},
 		Result: topology.Snapshot{},
