@@ -1,0 +1,53 @@
+package agent_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/health"
+	"github.com/pgregent/pgregent/internal/wire/cluster"
+	"github.com/pgregent/pgregent/internal/wire/topology"
+)
+
+// The leader serves while a proxy disconnects its idle sessions, and no proxy can delay a switchover without a limit.
+func TestLeaderWaitsForProxies(t *testing.T) {
+	for name, c := range map[string]struct{ checksInFor, acknowledgesAfter, want time.Duration }{
+		"working": {time.Hour, 10 * time.Second, 10 * time.Second},
+		"endless": {time.Hour, time.Hour, topology.PrepareTimeout},
+		"frozen":  {0, time.Hour, topology.PauseTimeout},
+		"failing": {5 * time.Second, time.Hour, 5*time.Second + topology.PauseTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, nil, func(t *testing.T, b *bubble) {
+				leader := b.leader()
+				proxies := leader.node.Report().Proxies
+				stream := proxies.Add(health.Proxy{ID: "proxy"}, true)
+				b.ask(leader.name, b.replica().name)
+				b.until("the preparation is announced", time.Minute, func() bool { return leader.node.Report().Preparation != 0 })
+				began := time.Now()
+				waited := b.until("the preparation ends", time.Minute, func() bool {
+					r := leader.node.Report()
+					if r.Preparation == 0 {
+						return true
+					}
+					require.Equal(t, cluster.StateRunning, r.State)
+					require.Zero(t, r.Cutover)
+					switch elapsed := time.Since(began); {
+					case elapsed >= c.acknowledgesAfter:
+						proxies.CheckIn("proxy", "", stream.AnnouncementID(r.Preparation))
+					case elapsed < c.checksInFor:
+						proxies.CheckIn("proxy", "", "")
+					}
+					return false
+				})
+				require.InDelta(t, c.want.Seconds(), waited.Seconds(), 0.2)
+
+				b.until("the cutover is announced", time.Minute, func() bool { return leader.node.Report().Cutover != 0 })
+				waited = b.until("the primary stops", time.Minute, func() bool { return !leader.fake.WriteWAL(1) })
+				require.InDelta(t, topology.PauseTimeout.Seconds(), waited.Seconds(), 0.2)
+			})
+		})
+	}
+}
