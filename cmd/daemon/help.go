@@ -224,9 +224,11 @@ pgregent config diff --pg max_connections=200`,
 
 	"pgregent config client": `
 # For an application that has "pgregent proxy" on its machine.
-pgregent config client --driver jdbc --proxy 127.0.0.1:5432
-# For one that connects to the members directly.
-pgregent config client --driver pgx --ca-file /etc/shop/ca.crt`,
+pgregent config client --driver jdbc
+# If that proxy keeps sessions on another port.
+pgregent config client --keep 127.0.0.1:6431
+# For an application that connects to the members directly.
+pgregent config client --driver pgx --direct --ca-file /etc/shop/ca.crt`,
 
 	"pgregent config dsn": `
 pgregent config dsn
@@ -237,12 +239,16 @@ pgregent config haproxy > /etc/haproxy/haproxy.cfg`,
 
 	"pgregent proxy": `
 pgregent proxy --token-file proxy.token
-# Also hide planned operations from the application, with PgBouncer.
-PGUSER=app PGPASSWORD=secret pgregent proxy --token-file proxy.token --pool
+# Show how many sessions a switchover would move, and how many it would close.
+pgregent proxy status
 # Also serve reads, from standbys that are at most 1MB behind.
 pgregent proxy --token-file proxy.token --read-listen 127.0.0.1:5433 --max-lag 1MB --read-fallback
 # For a cluster with a hand-written configuration.
 pgregent proxy --url https://pg1:8008,https://pg2:8008 --ca-file ca.crt`,
+
+	"pgregent proxy status": `
+pgregent proxy status
+pgregent proxy status --address 127.0.0.1:6431`,
 
 	"pgregent dsn": `
 pgregent dsn
