@@ -52,6 +52,11 @@ func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byt
 	if err != nil {
 		return nil, nil, cmp.Or(ownErr, err)
 	}
+	// On a busy machine, pgconn may have left a read running, which would take the next response.
+	if err := conn.SyncConn(ctx); err != nil {
+		_ = conn.Close(ctx)
+		return nil, nil, err
+	}
 	hijacked, err := conn.Hijack()
 	if err != nil {
 		return nil, nil, err

@@ -3,6 +3,7 @@
 package keeper
 
 import (
+	"context"
 	"crypto/x509"
 	"encoding/binary"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 func TestProtocol(t *testing.T) {
 	onEachVersion(t, map[string]func(*testing.T, *rig){
 		"Login":             testLogin,
+		"SlowLogin":         testSlowLogin,
 		"UnverifiedServer":  testUnverifiedServer,
 		"ForwardingAddress": testForwardingAddress,
 		"BadStartups":       testBadStartups,
@@ -55,6 +57,30 @@ func testLogin(t *testing.T, r *rig) {
 	_, err := pgconn.Connect(t.Context(), other.connString(other.kept, "password=''"))
 	requireCode(t, err, "28P01")
 	require.NotEqual(t, "9MB", run(t, other.open("options=''"), "SHOW work_mem"))
+}
+
+// A slowConn is slow in the six writes of a login with TLS and SCRAM.
+type slowConn struct {
+	net.Conn
+	writes int
+}
+
+func (c *slowConn) Write(data []byte) (int, error) {
+	n, err := c.Conn.Write(data)
+	if c.writes++; c.writes <= 6 {
+		<-time.After(100 * time.Millisecond)
+	}
+	return n, err
+}
+
+// After a write that takes 15 ms, as on a busy machine, pgconn reads in the background. That must end before the keeper reads.
+func testSlowLogin(t *testing.T, r *rig) {
+	dial := r.Dial
+	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		return &slowConn{Conn: conn}, err
+	}
+	require.Equal(t, "1", run(t, r.open(), "SELECT 1"))
 }
 
 func testUnverifiedServer(t *testing.T, r *rig) {
