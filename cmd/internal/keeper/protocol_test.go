@@ -12,6 +12,7 @@ import (
 	"os"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,15 +60,15 @@ func testLogin(t *testing.T, r *rig) {
 	require.NotEqual(t, "9MB", run(t, other.open("options=''"), "SHOW work_mem"))
 }
 
-// A slowConn is slow in the six writes of a login with TLS and SCRAM.
+// A slowConn is slow in one of its writes.
 type slowConn struct {
 	net.Conn
-	writes int
+	fastWrites int32
 }
 
 func (c *slowConn) Write(data []byte) (int, error) {
 	n, err := c.Conn.Write(data)
-	if c.writes++; c.writes <= 6 {
+	if c.fastWrites--; c.fastWrites == -1 {
 		<-time.After(100 * time.Millisecond)
 	}
 	return n, err
@@ -76,11 +77,14 @@ func (c *slowConn) Write(data []byte) (int, error) {
 // After a write that takes 15 ms, as on a busy machine, pgconn reads in the background. That must end before the keeper reads.
 func testSlowLogin(t *testing.T, r *rig) {
 	dial := r.Dial
+	var logins atomic.Int32
 	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
-		return &slowConn{Conn: conn}, err
+		return &slowConn{conn, logins.Add(1)}, err
 	}
-	require.Equal(t, "1", run(t, r.open(), "SELECT 1"))
+	for range 10 {
+		require.Equal(t, "1", run(t, r.open(), "SELECT 1"))
+	}
 }
 
 func testUnverifiedServer(t *testing.T, r *rig) {
