@@ -33,13 +33,13 @@ type contender struct {
 
 	awaitReady func() // waits until the DCS lists a leader and two quorum standbys
 	switchover func(leader, candidate int)
-	usage      func() rig.Usage // the sum over all machines, without PostgreSQL; CPU includes children that have exited
-	startPool  func(pgBouncer string) *pool
+	usage      func() rig.Usage         // the sum over all machines, without PostgreSQL; CPU includes children that have exited
+	startRoute func() (connInfo string) // starts the route of the clients in a switchover
 
-	pool         *pool
-	recoveredAt  time.Time
-	acknowledged []time.Time // the value of commits.at in every acknowledged row
-	results      [rowCount][]float64
+	routeConnInfo string
+	recoveredAt   time.Time
+	acknowledged  []time.Time // the value of commits.at in every acknowledged row
+	results       [rowCount][]float64
 }
 
 // grantMonitoring lets the application's account prepare and observe the faults.
@@ -50,7 +50,8 @@ const initLoopWait = 2 * time.Second
 
 func newPgregentContender(c *cluster) *contender {
 	c.Exec(grantMonitoring)
-	own := &contender{b: c.b, name: "pgregent", loopWait: initLoopWait, startPool: c.startPool}
+	own := &contender{b: c.b, name: "pgregent", loopWait: initLoopWait}
+	own.startRoute = func() string { return c.routeConnInfo(c.startKeptProxy()) }
 	for _, m := range c.Members {
 		own.machines = append(own.machines, m.Namespace)
 		own.connInfos = append(own.connInfos, c.connInfo(m.Host, m.PGPort))
@@ -117,7 +118,8 @@ func newPatroniContender(app *cluster, name string, machines []*rig.Namespace, p
 		rig.Patronictl(b).MustRun(c.Nodes[leader], "switchover", "--candidate", c.Nodes[candidate].Name, "--force")
 	}
 	p.usage = func() rig.Usage { return patroniUsage(c, etcdProgram) }
-	p.startPool = func(pgBouncer string) *pool { return startPatroniPool(app, c, pgBouncer) }
+	pgBouncer := pgBouncerPath(b)
+	p.startRoute = func() string { return app.routeConnInfo(startPatroniPool(app, c, pgBouncer)) }
 	return p
 }
 
@@ -154,10 +156,10 @@ func patroniUsage(c *rig.Cluster, etcdProgram string) (total rig.Usage) {
 	return total
 }
 
-// startPatroniPool starts PgBouncer with the pool settings of pgregent proxy --pool. Behind it, HAProxy runs Patroni's example
+// startPatroniPool starts PgBouncer in transaction mode. Behind it, HAProxy runs Patroni's example
 // configuration with faster health checks.
-func startPatroniPool(app *cluster, c *rig.Cluster, pgBouncer string) *pool {
-	p := &pool{cluster: app, port: postgrestest.FreePort(app.b)}
+func startPatroniPool(app *cluster, c *rig.Cluster, pgBouncer string) route {
+	p := route{name: "PgBouncer", kind: pooled, port: postgrestest.FreePort(app.b)}
 	haproxyPort := postgrestest.FreePort(app.b)
 	writeFile := func(name, text string) string { return app.writeFile(fmt.Sprintf("%d-%s", p.port, name), text) }
 	config := fmt.Sprintf(`global
@@ -178,7 +180,7 @@ listen primary
 		config += fmt.Sprintf("  server %s %s:%d check port %d\n", d.Name, d.Host, d.PGPort, d.APIPort)
 	}
 	app.start("HAProxy", haproxyCommand(writeFile("haproxy.cfg", config)))
-	app.start("PgBouncer", exec.Command(pgBouncer, writeFile("pgbouncer.ini", fmt.Sprintf(`[databases]
+	return app.startRoute(p, exec.Command(pgBouncer, writeFile("pgbouncer.ini", fmt.Sprintf(`[databases]
 * = host=127.0.0.1 port=%d
 [pgbouncer]
 listen_addr = 127.0.0.1
@@ -189,7 +191,6 @@ auth_file = %s
 pool_mode = transaction
 server_login_retry = 0.1
 `, haproxyPort, p.port, writeFile("userlist.txt", fmt.Sprintf("%q %q\n", appUser, appPassword))))))
-	return p
 }
 
 // parameters returns the primary's configured memory, WAL and replication parameters, as lines of YAML.

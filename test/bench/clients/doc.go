@@ -1,6 +1,6 @@
-// Package clients holds the benchmarks that compare pgregent proxy with HAProxy, and the default cluster and its pool with
-// Patroni and with an earlier build. They run clusters that pgregent init creates, with each member in its own network namespace,
-// and therefore need root.
+// Package clients holds the benchmarks that compare pgregent proxy with HAProxy, its kept sessions with forwarded and pooled ones,
+// and the default cluster with Patroni and with an earlier build. They run clusters that pgregent init creates, with each member in
+// its own network namespace, and therefore need root.
 //
 // Run them with "make bench-clients"; docs/performance.md describes the options. Each benchmark prints its figures, and
 // the run fails if one of them misses its target.

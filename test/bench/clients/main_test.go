@@ -13,12 +13,23 @@ import (
 )
 
 var (
-	repetitions = flag.Int("repetitions", 10, "the number of faults, or of pgbench runs for each workload and route")
+	repetitions = flag.Int("repetitions", 10, "the number of faults, or of pgbench runs for each workload and route (fewer by default in Kept*)")
 	baselineDir = flag.String("baseline", "", "the `directory` with the programs of an earlier build to compare with")
 	soakFor     = flag.Duration("soak", 30*time.Minute, "the duration of Soak")
 	connections = flag.Int("connections", 5000, "the number of connections in IdleConnections")
-	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput and Transactions")
+	runFor      = flag.Int("seconds", 3, "the duration of each pgbench run in Throughput, Transactions and KeptSelect")
+	idleCount   = flag.Int("sessions", 2000, "the number of idle sessions in KeptSwitchover, KeptMemory and KeptFailover")
 )
+
+// repetitionsOr returns the value of -repetitions if that was given, and n otherwise.
+func repetitionsOr(n int) int {
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "repetitions" {
+			n = *repetitions
+		}
+	})
+	return n
+}
 
 func TestMain(m *testing.M) {
 	if os.Getenv(pgxpoolEnv) != "" {

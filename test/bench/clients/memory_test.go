@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,8 +19,7 @@ import (
 // PostgreSQL needs about 2 MB for each of them.
 func BenchmarkIdleConnections(b *testing.B) {
 	// The cluster has one member, because every standby would also have to allow that many connections.
-	c := newCluster(b, rig.NewSwitch(b, 1), "",
-		"--set", fmt.Sprintf("postgresql.parameters.max_connections=%d", *connections+100))
+	c := newCluster(b, rig.NewSwitch(b, 1), "", allowConnections(*connections)...)
 	proxy := c.startProxy()
 	fmt.Printf("resident memory without connections: %.1f MB\n", residentMB(b, proxy.process))
 
@@ -38,6 +38,23 @@ func BenchmarkIdleConnections(b *testing.B) {
 		require.NoError(b, session.Exec(ctx, "SELECT repeat('x', 100000)").Close())
 	}
 	atMost(fmt.Sprintf("resident memory with %d connections, MB", *connections), residentMB(b, proxy.process), 100)
+}
+
+// BenchmarkKeptMemory measures how much the proxy's resident memory grows with each idle kept session. Each has passed a large request
+// and a large result, so the figure includes the buffers that a session retains.
+func BenchmarkKeptMemory(b *testing.B) {
+	c := newCluster(b, rig.NewSwitch(b, 1), "", allowConnections(*idleCount)...)
+	proxy := c.startKeptProxy()
+	before := residentMB(b, proxy.process)
+	idle := c.openIdleSessions(proxy, *idleCount)
+	idle.each(func(ctx context.Context, i int) error {
+		var echo string
+		return idle.conns[i].QueryRow(ctx, "SELECT $1::text", strings.Repeat("x", 100000)).Scan(&echo)
+	})
+	after := residentMB(b, proxy.process)
+	idle.requireIntact()
+	fmt.Printf("resident memory: %.1f MB without sessions, %.1f MB with %d\n", before, after, *idleCount)
+	atMost("resident memory for each idle kept session, kB", (after-before)*1000/float64(*idleCount), 100)
 }
 
 var residentPattern = regexp.MustCompile(`VmRSS:\s*(\d+) kB`)

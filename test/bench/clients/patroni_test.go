@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -42,7 +41,7 @@ var tableRows = [rowCount]struct{ title, format, unit string }{
 	machineLossRow: {"Write outage, the leader's machine is lost", "%.2f", " s"},
 	crashRow:       {fmt.Sprintf("Write outage, PostgreSQL crashes with %d MB of WAL to replay", crashWALMB), "%.2f", " s"},
 	switchoverRow:  {"Write outage, switchover", "%.2f", " s"},
-	failedRow:      {fmt.Sprintf("Failed transactions in a switchover, of at most %d", pooledClients), "%.0f", ""},
+	failedRow:      {fmt.Sprintf("Failed transactions in a switchover, of at most %d", writingClients), "%.0f", ""},
 	memoryRow:      {"Memory (PSS) per machine", "%.0f", " MB"},
 	cpuRow:         {"Idle CPU time per minute, whole cluster", "%.2f", " s"},
 }
@@ -55,12 +54,12 @@ var tableRows = [rowCount]struct{ title, format, unit string }{
 // HA cycle. The data is in memory unless TMPDIR is set, and shared_buffers is 16 MB.
 //
 //   - The write outage is the longest interval between two commits of the writer that [cluster.startServerWriter] describes. It
-//     includes one commitInterval, but no time for a proxy to find the new primary, or for a paused pool to resume.
+//     includes one commitInterval, but no time for a proxy to find the new primary, or to move its sessions.
 //   - A lost machine is disconnected from the network, together with its etcd member. It sends no TCP resets.
 //   - A crash is SIGKILL to the postmaster, after the standbys have replayed the WAL. Patroni restarts PostgreSQL in place by default,
 //     and fails over with primary_start_timeout 0. pgregent fails over because the WAL exceeds crash_failover_threshold.
-//   - During the switchover, 20 more clients commit through PgBouncer in transaction mode. Each stops at its first error, so the
-//     count does not depend on how fast a client retries. pgregent proxy --pool pauses its PgBouncer. Patroni's is in front of HAProxy
+//   - During the switchover, 20 more clients commit. Each stops at its first error, so the count does not depend on how fast a client
+//     retries. pgregent's use the proxy's kept address. Patroni's use PgBouncer in transaction mode, which is in front of HAProxy
 //     and is not paused. An operator can avoid those errors with a script that runs PAUSE and RESUME around patronictl.
 //   - Memory and CPU time are those of the agent, the guard and the embedded etcd, or of Patroni, its child processes and etcd.
 //     They are sampled in new, idle clusters, before any proxy or health check runs, and exclude PostgreSQL. PSS divides a program's
@@ -76,8 +75,6 @@ var tableRows = [rowCount]struct{ title, format, unit string }{
 //   - pgregent replaces a silent leader after leader_silence_tolerance, and Patroni after the ttl. Patroni therefore tolerates much
 //     longer network interruptions without a failover.
 func BenchmarkPatroni(b *testing.B) {
-	pgBouncer := os.Getenv("PGREGENT_PGBOUNCER")
-	require.NotEmpty(b, pgBouncer, `PgBouncer is missing; run .ci/deps all and eval "$(.ci/env)"`)
 	machines := rig.NewSwitch(b, 9)
 	initCluster := newCluster(b, machines[:3], "")
 	settled := time.Now().Add(idleSettleTime)
@@ -100,7 +97,7 @@ func BenchmarkPatroni(b *testing.B) {
 		measureUsage(b, contenders)
 	}
 	for _, c := range contenders {
-		c.pool = c.startPool(pgBouncer)
+		c.routeConnInfo = c.startRoute()
 	}
 	for range *repetitions {
 		for _, measure := range []func(*contender){(*contender).measureSwitchover, (*contender).measureMachineLoss, (*contender).measureCrash} {
@@ -175,12 +172,12 @@ func (c *contender) measureSwitchover() {
 	defer running.Wait()
 	defer stop()
 	var failed atomic.Int32
-	clients := make([]pooledClient, pooledClients)
+	clients := make([]transactionClient, writingClients)
 	for i := range clients {
 		client := &clients[i]
 		var err error
 		initrig.Await(func() bool {
-			client.conn, err = c.pool.connect(ctx)
+			client.conn, err = pgx.Connect(ctx, c.routeConnInfo)
 			return err == nil
 		})
 		require.NoError(c.b, err, c.name)

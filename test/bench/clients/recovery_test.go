@@ -92,6 +92,7 @@ type faultInjector struct {
 	writers      []*writer
 	healthySince time.Time
 	prepare      func(leader *initrig.Member) // if set, runs shortly before each fault
+	await        func()                       // if set, runs after each fault; the outages include the time until it returns
 }
 
 func newFaultInjector(c *cluster, name string, writers ...*writer) *faultInjector {
@@ -113,6 +114,9 @@ func (f *faultInjector) disconnectLeader() {
 	rig.Sleep(f.b.Context(), rand.N(600*time.Millisecond))
 	began := time.Now()
 	leader.Namespace.SetPlugged(f.b, false)
+	if f.await != nil {
+		f.await()
+	}
 	f.awaitCommits(time.Now())
 	fmt.Printf("%s, lost %s:", f.name, leader.Name)
 	for _, w := range f.writers {
