@@ -1,7 +1,9 @@
 package lifecycle
 
 import (
+	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -25,22 +28,23 @@ func TestQuickStart(t *testing.T) {
 	g.Exec("CREATE DATABASE app OWNER app")
 
 	dir := t.TempDir()
-	ca, err := os.ReadFile(leader.PKIFile("ca.crt"))
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.crt"), ca, 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "main.token"), []byte(leader.Run("token", "create", "--proxy")), 0o600))
 
 	readme, err := os.ReadFile("../../../README.md")
 	require.NoError(t, err)
-	port := postgrestest.FreePort(t)
-	// There is no systemd here, so the script starts the proxy as its unit does.
-	script := fmt.Sprintf("%s proxy --listen 127.0.0.1:%d --token-file - <main.token &\n", rig.ProgramPath("pgregent"), port)
-	script += "until pg_isready -qh 127.0.0.1; do sleep 0.1; done\n"
+	port, keptPort := postgrestest.FreePort(t), postgrestest.FreePort(t)
+	// There is no systemd here, so the script starts the proxy, which opens the kept address itself.
+	script := fmt.Sprintf("%s proxy --listen 127.0.0.1:%d --keep-listen 127.0.0.1:%d --token-file - <main.token &\n",
+		rig.ProgramPath("pgregent"), port, keptPort)
+	script += fmt.Sprintf("until pg_isready -qh 127.0.0.1 -p %d; do sleep 0.1; done\n", keptPort)
 	for _, m := range regexp.MustCompile(`(?m)^ {4}app\$ (.+)$`).FindAllStringSubmatch(string(readme), -1) {
 		script += m[1] + "\n"
 	}
+	_, defaultPort, err := net.SplitHostPort(topology.DefaultKeptAddress)
+	require.NoError(t, err)
+	require.Contains(t, script, "PGPORT="+defaultPort)
 	script = strings.NewReplacer(
-		"/etc/ssl/pgregent-ca.crt", "ca.crt",
+		"PGPORT="+defaultPort, fmt.Sprint("PGPORT=", keptPort),
 		"inet_server_addr", "inet_server_port", // the members share an address
 	).Replace(script)
 
@@ -49,7 +53,7 @@ func TestQuickStart(t *testing.T) {
 	defer func() { _ = out.Close() }()
 	app := exec.Command("bash", "-c", script)
 	app.Dir = dir
-	app.Env = append(os.Environ(), fmt.Sprintf("PGPORT=%d", port), "PATH="+g.BinDir+":"+os.Getenv("PATH"))
+	app.Env = append(os.Environ(), "PATH="+g.BinDir+":"+os.Getenv("PATH"))
 	app.Stdout = out
 	app.Stderr = out
 	app.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -73,13 +77,27 @@ func TestQuickStart(t *testing.T) {
 	leader.Kill()
 	awaitWriteOn(g.AwaitHealthy())
 
-	// The generated connection strings verify the server, with and without the proxy.
-	for _, options := range [][]string{nil, {"--proxy", fmt.Sprintf("127.0.0.1:%d", port)}} {
-		dsn := strings.TrimSpace(g.machines["pg2"].Run(append([]string{"config", "dsn"}, options...)...))
-		require.Contains(t, dsn, "sslmode=verify-full")
+	requireInsert := func(dsn string) {
+		t.Helper()
 		psql := exec.Command(filepath.Join(g.BinDir, "psql"), "-Xc", "INSERT INTO orders DEFAULT VALUES", dsn+" user=app password=secret")
 		psql.Dir = dir
 		text, err := psql.CombinedOutput()
 		require.NoError(t, err, string(text))
+	}
+
+	// The generated settings for the kept address work without a certificate.
+	var kept struct{ DSN string }
+	settings := g.machines["pg2"].Run("config", "client", "--keep", fmt.Sprint("127.0.0.1:", keptPort), "--format", "json")
+	require.NoError(t, json.Unmarshal([]byte(settings), &kept))
+	requireInsert(kept.DSN)
+
+	// The other connection strings verify the server, with and without the proxy.
+	ca, err := os.ReadFile(leader.PKIFile("ca.crt"))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.crt"), ca, 0o600))
+	for _, options := range [][]string{nil, {"--proxy", fmt.Sprintf("127.0.0.1:%d", port)}} {
+		dsn := strings.TrimSpace(g.machines["pg2"].Run(append([]string{"config", "dsn"}, options...)...))
+		require.Contains(t, dsn, "sslmode=verify-full")
+		requireInsert(dsn)
 	}
 }
