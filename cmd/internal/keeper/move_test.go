@@ -89,6 +89,7 @@ func TestObstacles(t *testing.T) {
 		"Seed":            {"", "SELECT setseed(0.5)", sessionstate.RandomSeed},
 		"Load":            {"", "LOAD'auto_explain'", sessionstate.Library},
 		"CompoundPrepare": {"CREATE TABLE t()", "PREPARE q AS SELECT 1; INSERT INTO t DEFAULT VALUES", sessionstate.CompoundPrepare},
+		"InvalidPrepare":  {"CREATE TABLE t()", "DO $$BEGIN EXECUTE 'PREPARE q AS TABLE t'; DROP TABLE t; END$$", sessionstate.InvalidPrepare},
 		"ComputedName":    {"", "SELECT set_config('app.' || 'x', '1', false)", sessionstate.ComputedSetting},
 		"ComputedInDo":    {"", "DO $$BEGIN EXECUTE format('SET app.%I = 1', 'x'); END$$", sessionstate.ComputedSetting},
 		"ComputedInFunction": {computedSetter + "CREATE FUNCTION outermost() RETURNS text RETURN set_any('x')", "SELECT outermost()",

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"flag"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -33,18 +34,22 @@ func TestRegressionSuite(t *testing.T) {
 	moved := runRegressionSuite(t, outcomes)
 	t.Logf("outcomes of the moves: %v", outcomes.counts)
 
-	files, err := os.ReadDir(still)
+	files, err := fs.Glob(os.DirFS(still), "*.out")
 	require.NoError(t, err)
 	same := 0
 	for _, file := range files {
-		diff, err := exec.Command("diff", filepath.Join(still, file.Name()), filepath.Join(moved, file.Name())).Output()
+		diff, err := exec.Command("diff", filepath.Join(still, file), filepath.Join(moved, file)).Output()
 		if err == nil {
 			same++
 			continue
 		}
-		t.Logf("%s differs:\n%s", file.Name(), diff)
-		for _, line := range regexp.MustCompile(`(?m)^> .*`).FindAllString(string(diff), -1) {
-			assert.Regexp(t, `^> (ERROR|FATAL): `, line, "%s has another result", file.Name())
+		t.Logf("%s differs:\n%s", file, diff)
+		// After a statement has failed, later ones may lack its rows, which changes their count.
+		added := regexp.MustCompile(`(?m)^> .*`).FindAllString(string(diff), -1)
+		require.NotEmpty(t, added, "%s lacks a result without an error", file)
+		assert.Regexp(t, `^> (ERROR|FATAL): `, added[0], "%s has another result", file)
+		for _, line := range added {
+			assert.Regexp(t, `^> ((ERROR|FATAL): |\(\d+ rows?\)$)`, line, "%s has another result", file)
 		}
 	}
 	t.Logf("%d of %d tests print the same", same, len(files))

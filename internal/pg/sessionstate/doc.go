@@ -28,5 +28,8 @@ const (
 	Replication      Obstacle = "replication"
 	// PostgreSQL keeps only the whole query string of a PREPARE, and its other statements must not run again.
 	CompoundPrepare Obstacle = "PREPARE among other statements"
-	Unreadable      Obstacle = "unreadable state"
+	// It may become valid again, for example when its table is created again. Drivers prepare their own statements again after an error, but
+	// nobody would repeat a PREPARE.
+	InvalidPrepare Obstacle = "PREPARE that is invalid at present"
+	Unreadable     Obstacle = "unreadable state"
 )

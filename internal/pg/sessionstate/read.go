@@ -162,6 +162,9 @@ func (s *State) readDetails(ctx context.Context, backend Backend, customSettings
 			return r.err
 		}
 		st := &s.statements[i]
+		if r.err != nil && st.isFromSQL {
+			return InvalidPrepare
+		}
 		st.parameters, st.columns, st.isStale = r.parameters, r.columns, r.err != nil
 	}
 	s.statements = slices.DeleteFunc(s.statements, func(st statement) bool { return st.name == "" && st.isStale })
