@@ -61,8 +61,12 @@ func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byt
 	if err != nil {
 		return nil, nil, err
 	}
+	encrypted := hijacked.Conn.(*tls.Conn)
+	socket := encrypted.NetConn().(*transport)
+	socket.stream = direct(socket.Conn)
 	return &backend{
-		conn:       hijacked.Conn.(*tls.Conn),
+		conn:       encrypted,
+		socket:     socket.Conn,
 		tls:        t.tls,
 		key:        pgproto3.CancelRequest{ProcessID: hijacked.PID, SecretKey: bytes.Clone(hijacked.SecretKey)},
 		parameters: hijacked.ParameterStatuses,
@@ -110,6 +114,15 @@ func (r *firstResponse) Read(data []byte) (int, error) {
 	return n, nil
 }
 
+// A transport carries TLS. The proxy must see a login's traffic to admit the next one, so the stream becomes direct only afterward.
+type transport struct {
+	net.Conn
+	stream io.ReadWriter
+}
+
+func (t *transport) Read(data []byte) (int, error)  { return t.stream.Read(data) }
+func (t *transport) Write(data []byte) (int, error) { return t.stream.Write(data) }
+
 // dialTLS connects to a server and verifies it.
 func (k *Keeper) dialTLS(ctx context.Context, network, address string, config *tls.Config) (net.Conn, error) {
 	conn, err := k.Dial(ctx, network, address)
@@ -121,7 +134,7 @@ func (k *Keeper) dialTLS(ctx context.Context, network, address string, config *t
 	if _, err = conn.Write(pgwire.NewPacket(pgwire.SSLRequestCode, "")); err == nil {
 		_, err = io.ReadFull(conn, response)
 	}
-	encrypted := tls.Client(conn, config)
+	encrypted := tls.Client(&transport{conn, conn}, config)
 	switch {
 	case err != nil:
 	case response[0] == 'N':

@@ -147,7 +147,7 @@ func (s *session) connectInTerm(ctx context.Context, t *term) error {
 	}
 	if err != nil {
 		s.backend = nil
-		_ = b.conn.NetConn().Close()
+		_ = b.socket.Close()
 		return err
 	}
 	s.state = nil

@@ -9,7 +9,7 @@ import (
 
 // relayRequests passes the client's messages on until the session ends, and returns the reason.
 func (s *session) relayRequests() error {
-	client := chunkReader{source: s.client}
+	client := chunkReader{source: s.stream}
 	var data []byte
 	for {
 		var err error
@@ -96,7 +96,7 @@ func (s *session) finishRequests(err error) error {
 	s.mu.Unlock()
 	if b != nil && errors.Is(err, io.EOF) {
 		_ = b.conn.CloseWrite()
-		if tcp, ok := b.conn.NetConn().(interface{ CloseWrite() error }); ok {
+		if tcp, ok := b.socket.(interface{ CloseWrite() error }); ok {
 			_ = tcp.CloseWrite()
 		}
 		s.awaitLastResponse(b)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -18,10 +19,11 @@ const maxExchangeSize = 64 << 20
 
 // A backend is a session's connection to one server.
 type backend struct {
-	conn *tls.Conn
-	tls  *tls.Config
-	key  pgproto3.CancelRequest
-	done chan struct{} // closed when relayResponses has returned
+	conn   *tls.Conn
+	socket net.Conn // beneath conn
+	tls    *tls.Config
+	key    pgproto3.CancelRequest
+	done   chan struct{} // closed when relayResponses has returned
 
 	// writing is held during a write to conn. It is locked before the session's mutex is released, which keeps the writes in order.
 	writing sync.Mutex
@@ -40,7 +42,7 @@ type backend struct {
 // relayResponses passes the backend's messages on until the connection ends. That ends the session, unless it has left the backend.
 func (s *session) relayResponses(b *backend) {
 	defer close(b.done)
-	defer func() { _ = b.conn.NetConn().Close() }()
+	defer func() { _ = b.socket.Close() }()
 	server := chunkReader{source: b.conn}
 	for {
 		data, err := server.next()
@@ -60,7 +62,7 @@ func (s *session) relayResponses(b *backend) {
 		}
 		s.replying.Lock()
 		s.mu.Unlock()
-		_, err = s.client.Write(data)
+		_, err = s.stream.Write(data)
 		s.replying.Unlock()
 		if err != nil {
 			s.end(errClosed)
@@ -196,7 +198,7 @@ func (x exchanger) Exchange(ctx context.Context, request []byte, syncs int) ([]b
 	b.writing.Unlock()
 	s.mu.Lock()
 	if err != nil {
-		_ = b.conn.NetConn().Close()
+		_ = b.socket.Close()
 		return nil, err
 	}
 	if err := s.await(ctx, isAnswered); err != nil {

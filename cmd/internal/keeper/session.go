@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -38,6 +39,7 @@ const (
 type session struct {
 	keeper  *Keeper
 	client  net.Conn
+	stream  io.ReadWriter // of client, for the relays
 	startup startupMessage
 	ctx     context.Context
 	end     context.CancelCauseFunc
@@ -68,7 +70,7 @@ type session struct {
 }
 
 func (k *Keeper) newSession(client net.Conn, startup startupMessage) *session {
-	s := &session{keeper: k, client: client, startup: startup}
+	s := &session{keeper: k, client: client, stream: direct(client), startup: startup}
 	s.changed.L = &s.mu
 	s.ctx, s.end = context.WithCancelCause(k.ctx)
 	return s
