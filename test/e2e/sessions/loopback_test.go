@@ -58,7 +58,7 @@ func (b *testbed) testUnmovable(t *testing.T) {
 	}
 	// The sessions of earlier subtests may still be closing.
 	isSettled := initrig.Await(func() bool {
-		out := app.Run("proxy", "status", "--json", "--address", fmt.Sprintf("%s:%d", app.Host, app.keptPort))
+		out := app.Run("proxy", "status", "--format=json", "--address", fmt.Sprintf("%s:%d", app.Host, app.keptPort))
 		require.NoError(t, json.Unmarshal([]byte(out), &status))
 		return status.Movable == 1
 	})
