@@ -30,6 +30,7 @@ type conversation struct {
 	pending       int  // how many ReadyForQuery messages the server owes
 	isUnsynced    bool // the client has begun a request of the extended protocol
 	isInBlock     bool // the last ReadyForQuery reported an open transaction
+	isEnding      bool // the client has ended the session
 	isCopyingIn   bool
 	trailingSyncs int // how many Syncs have followed the last Execute or Query
 	ignoredSyncs  int // how many of those arrived during a COPY FROM STDIN, which ignores them
@@ -93,6 +94,8 @@ func (c *conversation) beginRequest(messageType byte) {
 		if c.isCopyingIn {
 			c.ignoredSyncs, c.trailingSyncs = c.ignoredSyncs+c.trailingSyncs, 0
 		}
+	case 'X':
+		c.isEnding, c.isUnsynced = true, true
 	case 'd', 'H':
 	default:
 		c.isUnsynced = true

@@ -4,6 +4,7 @@ package keeper
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -136,6 +137,7 @@ func TestMove(t *testing.T) {
 		"BriefObstacle":      testBriefObstacle,
 		"EndlessPipeline":    testEndlessPipeline,
 		"ExtendedCopy":       testExtendedCopy,
+		"LeavingClient":      testLeavingClient,
 		"LockedOutRole":      testLockedOutRole,
 		"Failover":           testFailover,
 		"Preparation":        testPreparation,
@@ -337,6 +339,26 @@ func testExtendedCopy(t *testing.T, r *rig) {
 	exchange(&pgproto3.ReadyForQuery{}, &pgproto3.CopyData{Data: []byte("7\n")}, &pgproto3.CopyDone{}, &pgproto3.Sync{})
 	r.switchover()
 	require.Equal(t, "7", run(t, conn, "TABLE t"))
+}
+
+// A client that ends its session during a cutover has lost nothing.
+func testLeavingClient(t *testing.T, r *rig) {
+	terminates, closes := r.open(), r.open()
+	run(t, terminates, "BEGIN")
+	run(t, closes, "BEGIN")
+	r.announce()
+	r.await("the cutover waits for both", func() bool {
+		return !slices.ContainsFunc(r.allSessions(), func(s *session) bool {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return s.claims == 0
+		})
+	})
+	_, err := terminates.Conn().Write(encode(&pgproto3.Terminate{}))
+	require.NoError(t, err)
+	require.NoError(t, closes.Conn().Close())
+	r.await("the sessions have ended", func() bool { return len(r.allSessions()) == 0 })
+	require.NotContains(t, r.log.String(), string(busy))
 }
 
 func testLockedOutRole(t *testing.T, r *rig) {

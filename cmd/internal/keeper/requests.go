@@ -93,6 +93,7 @@ func (s *session) hold(messageType byte) error {
 func (s *session) finishRequests(err error) error {
 	s.mu.Lock()
 	b := s.backend
+	s.talk.isEnding = s.talk.isEnding || s.ctx.Err() == nil
 	s.mu.Unlock()
 	if b != nil && errors.Is(err, io.EOF) {
 		_ = b.conn.CloseWrite()

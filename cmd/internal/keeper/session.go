@@ -143,14 +143,17 @@ func (s *session) close(cause error) {
 	s.mu.Lock()
 	b, obstacle, isIdle, isHeld := s.backend, s.obstacle, s.talk.isIdle(), s.cancelHeld != nil
 	s.mu.Unlock()
+	isEndedByServer := false
 	if b != nil {
 		<-b.done
+		// A client also ends its session in response to a fatal error.
+		isEndedByServer = b.lastType == 'E' || b.hasFailed && !s.talk.isEnding
 	}
 	moveErr, isMoveFailed := errors.AsType[moveError](cause)
 	if isMoveFailed {
 		obstacle = moveErr.error
 	}
-	if obstacle != nil && (isMoveFailed || b != nil && b.hasFailed) {
+	if obstacle != nil && (isMoveFailed || isEndedByServer) {
 		s.keeper.Log.Warn("closed a session that cannot be moved", "user", s.startup.user(), "database", s.startup.database(),
 			"application", s.startup.parameters["application_name"], "reason", obstacle)
 	}
