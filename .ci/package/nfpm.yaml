@@ -38,6 +38,7 @@ contents:
 - {src: docs/systemd/pgregent@.service, dst: /usr/lib/systemd/system/pgregent@.service, file_info: {mode: 0644}}
 - {src: docs/systemd/pgregent-dcs@.service, dst: /usr/lib/systemd/system/pgregent-dcs@.service, file_info: {mode: 0644}}
 - {src: docs/systemd/pgregent-proxy@.service, dst: /usr/lib/systemd/system/pgregent-proxy@.service, file_info: {mode: 0644}}
+- {src: docs/systemd/pgregent-proxy@.socket, dst: /usr/lib/systemd/system/pgregent-proxy@.socket, file_info: {mode: 0644}}
 # Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
 - {dst: /etc/pgregent-proxy, type: dir, file_info: {mode: 0750}} # postinst sets its group.
