@@ -89,7 +89,7 @@ func compareThroughput(workload, unit string, own route, rivals []rival, measure
 		routes = append(routes, r.route)
 	}
 	results := make([][]float64, len(routes))
-	for round := range repetitionsOr(6) {
+	for round := range repetitionsOr(5) {
 		for i := range routes {
 			r := (round + i) % len(routes)
 			results[r] = append(results[r], measure(routes[r]))

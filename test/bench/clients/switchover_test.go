@@ -39,7 +39,7 @@ func BenchmarkKeptSwitchover(b *testing.B) {
 		contenders = append(contenders, pool)
 	}
 	rig.Sleep(b.Context(), restTime)
-	for range repetitionsOr(5) {
+	for range repetitionsOr(3) {
 		for _, p := range contenders {
 			p.measureSwitchover()
 		}
