@@ -133,16 +133,6 @@ func (c *Console) awaitLogins(deadline time.Time) error {
 	}
 }
 
-// Reload makes the pooler read its files again. Like PAUSE, that aborts the server logins in progress, after which the pooler
-// rejects clients. Reload therefore first waits for them, for at most ResponseTimeout.
-func (c *Console) Reload() error {
-	err := c.awaitLogins(time.Now().Add(ResponseTimeout))
-	if err == nil {
-		_, err = c.Query("RELOAD", ResponseTimeout)
-	}
-	return err
-}
-
 // IsPaused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
 func (c *Console) IsPaused() (bool, error) {
 	state, err := c.Query("SHOW STATE", ResponseTimeout)

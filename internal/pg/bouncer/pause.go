@@ -18,16 +18,15 @@ const FastLoginRetrySQL = "SET server_login_retry = '0.1'"
 // transactions have finished.
 type Pause struct{ pauseConn, monitorConn *Console }
 
-// Prepare connects unless p is connected, runs the commands, and waits until the pooler has no server login in progress. PAUSE
-// would abort such a login, which counts as a failure and makes the pooler reject clients until another login succeeds.
-// The caller must close p, also after an error.
-func (p *Pause) Prepare(ctx context.Context, config *pgconn.Config, commands ...string) error {
+// Prepare connects, and waits until the pooler has no server login in progress. PAUSE would abort such a login, which counts as a
+// failure and makes the pooler reject clients until another login succeeds. The caller must close p, also after an error.
+func (p *Pause) Prepare(ctx context.Context, config *pgconn.Config) (err error) {
 	until := time.Now().Add(ResponseTimeout)
-	err := p.Connect(ctx, config, ResponseTimeout)
-	for _, command := range append([]string{FastLoginRetrySQL}, commands...) {
-		if err == nil {
-			_, err = p.monitorConn.Query(command, time.Until(until))
-		}
+	if p.pauseConn, err = Open(ctx, config, ResponseTimeout); err == nil {
+		p.monitorConn, err = Open(ctx, config, time.Until(until))
+	}
+	if err == nil {
+		_, err = p.monitorConn.Query(FastLoginRetrySQL, time.Until(until))
 	}
 	if err == nil {
 		err = p.monitorConn.awaitLogins(until)
@@ -36,18 +35,6 @@ func (p *Pause) Prepare(ctx context.Context, config *pgconn.Config, commands ...
 		return fmt.Errorf("cannot be paused, so its clients may notice the demotion: %w", err)
 	}
 	return nil
-}
-
-// Connect opens the connections that p lacks. Calling it ahead of Prepare saves two logins, which are slow on a busy pooler.
-func (p *Pause) Connect(ctx context.Context, config *pgconn.Config, timeout time.Duration) (err error) {
-	until := time.Now().Add(timeout)
-	if p.pauseConn == nil {
-		p.pauseConn, err = Open(ctx, config, timeout)
-	}
-	if p.monitorConn == nil && err == nil {
-		p.monitorConn, err = Open(ctx, config, time.Until(until))
-	}
-	return err
 }
 
 // pollInterval is how long to wait for PAUSE to complete before checking what it is waiting for.
@@ -80,9 +67,6 @@ func (p *Pause) Begin(timeout time.Duration) error {
 	}
 	return unresponsiveError(err)
 }
-
-// Console returns an open session with which to resume the pooler, or nil if p is not connected.
-func (p *Pause) Console() *Console { return p.monitorConn }
 
 func unresponsiveError(err error) error {
 	return fmt.Errorf("stopped responding, so its clients may notice the demotion: %w", err)
