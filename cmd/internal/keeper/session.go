@@ -21,7 +21,7 @@ import (
 // The reasons why the keeper ends a session. The client reads them.
 var (
 	errStopping   = errors.New("the proxy is stopping")
-	errNoPrimary  = errors.New("the cluster has had no primary for too long")
+	errNoPrimary  = errors.New("no primary has accepted the session in time")
 	errFailover   = errors.New("the cluster has failed over")
 	errServerLost = errors.New("the connection to the server was lost")
 )
