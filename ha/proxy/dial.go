@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 )
 
@@ -39,15 +40,41 @@ func (r *router) dial(ctx context.Context, network, address string) (net.Conn, e
 		if err != nil {
 			return nil, fmt.Errorf("wait for a server of the %v route: %w", r.route, err)
 		}
-		if r.establish(s, false) {
-			context.AfterFunc(s.ctx, func() { reset(conn) })
-			c := &dialedConn{TCPConn: conn, traffic: &s.traffic, release: func() { r.release(s) }}
-			c.superviseServer(s.ctx)
+		if c := r.adopt(s, conn); c != nil {
 			return c, nil
 		}
+	}
+}
+
+// DialStandby connects to the given server at once, such as [Topology.Candidate]. If that becomes the primary, the connection is then
+// treated like one from DialContext.
+func (p *Proxy) DialStandby(ctx context.Context, server Server) (net.Conn, error) {
+	conn, err := dialTCP(ctx, server.Address)
+	if err != nil {
+		return nil, err
+	}
+	r := p.routers[Primary]
+	r.mu.Lock()
+	s := r.attach(r.backendOf(server), netip.Addr{})
+	s.established = true // The topology does not list the server for this route, which ends every other session that is not.
+	r.mu.Unlock()
+	if c := r.adopt(s, conn); c != nil {
+		return c, nil
+	}
+	return nil, ErrClosed
+}
+
+// adopt establishes s for a connection that the program uses itself. It returns nil if the attempt has been abandoned.
+func (r *router) adopt(s *session, conn *net.TCPConn) *dialedConn {
+	if !r.establish(s, false) {
 		_ = conn.Close()
 		r.release(s)
+		return nil
 	}
+	context.AfterFunc(s.ctx, func() { reset(conn) })
+	c := &dialedConn{TCPConn: conn, traffic: &s.traffic, release: func() { r.release(s) }}
+	c.superviseServer(s.ctx)
+	return c
 }
 
 type dialedConn struct {

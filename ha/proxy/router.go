@@ -163,14 +163,17 @@ func (r *router) reconcile() {
 	}
 }
 
+func (r *router) backendOf(server Server) *backend {
+	key := backendKey{server.Name, server.Address}
+	if r.backends[key] == nil {
+		r.backends[key] = &backend{server: server, sessions: make(map[*session]struct{}), encrypted: make(map[netip.Addr]int)}
+	}
+	return r.backends[key]
+}
+
 // list returns the backend of a server that the topology offers.
 func (r *router) list(server Server, primary bool) *backend {
-	key := backendKey{server.Name, server.Address}
-	b := r.backends[key]
-	if b == nil {
-		b = &backend{sessions: make(map[*session]struct{}), encrypted: make(map[netip.Addr]int)}
-		r.backends[key] = b
-	}
+	b := r.backendOf(server)
 	if b.primary && !primary {
 		// The topologies between the two roles were skipped, and these sessions began on a former leader.
 		r.resetSessions(b, "it is no longer the leader")

@@ -18,6 +18,8 @@ type Topology struct {
 	Cutover bool
 	// Preparing reports that a cutover will probably follow. It is set only with [WatchConfig.HasPool]; see [Watcher.SetPrepared].
 	Preparing bool
+	// Candidate is the standby that will probably become the primary. It is set only while a switchover is being prepared.
+	Candidate Server
 	// CACertificates holds the cluster's certificate authorities in PEM format. It is empty without [WatchConfig.Token].
 	CACertificates string
 }

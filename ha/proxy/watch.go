@@ -256,7 +256,7 @@ func (w *Watcher) publish(routes topology.Routes, cas [][]byte) {
 		return Server{Name: m.Name, Address: m.Address, Site: m.Site, Lag: m.Lag, Impaired: m.Impaired}
 	}
 	next := Topology{Primary: server(routes.Primary), Term: routes.Term.ID(), Leader: routes.Term.Leader, Cutover: routes.Cutover,
-		Preparing: routes.Preparing}
+		Preparing: routes.Preparing, Candidate: server(routes.Candidate)}
 	for _, der := range cas {
 		next.CACertificates += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	}

@@ -81,7 +81,7 @@ func TestPreparation(t *testing.T) {
 	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, topology.PauseTimeout)) == 0 }, time.Minute, time.Millisecond,
 		"an idle proxy is silent")
 
-	m.republish(func(r *api.Report) { r.Preparation = 1 })
+	m.republish(func(r *api.Report) { r.Preparation.ID = 1 })
 	require.Equal(t, "pg1", awaitTopology(t, w, func(t proxy.Topology) bool { return t.Preparing }).Primary.Name)
 	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, topology.PauseTimeout)) == 1 },
 		topology.CheckInInterval/2, time.Millisecond)

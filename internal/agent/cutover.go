@@ -17,15 +17,15 @@ const (
 )
 
 // prepareProxies asks the proxies that keep sessions to disconnect the idle ones, while the primary still serves the others. The
-// pause and the shutdown would otherwise grow with their number. It waits as long as a proxy keeps checking in, up to
-// topology.PrepareTimeout.
-func (r *report) prepareProxies(ctx context.Context) {
+// pause and the shutdown would otherwise grow with their number. They also log in to the candidate, if there is one. It waits as long
+// as a proxy keeps checking in, up to topology.PrepareTimeout.
+func (r *report) prepareProxies(ctx context.Context, candidate string) {
 	id := r.announcements + 1
 	if len(r.proxies.Unconfirmed(id, topology.CheckInTimeout)) == 0 {
 		return
 	}
 	r.announcements = id
-	r.setPreparation(id)
+	r.setPreparation(api.Preparation{ID: id, Candidate: candidate})
 	began := r.Host.Now()
 	for sched.Sleep(ctx, r.Host, proxyPollInterval) {
 		elapsed := r.Host.Now() - began
@@ -35,14 +35,14 @@ func (r *report) prepareProxies(ctx context.Context) {
 			break
 		}
 	}
-	if r.preparation == id { // No other preparation has replaced this one.
-		r.setPreparation(0)
+	if r.preparation.ID == id { // No other preparation has replaced this one.
+		r.setPreparation(api.Preparation{})
 	}
 }
 
-func (r *report) setPreparation(id int) {
-	r.preparation = id
-	r.update(func(now *api.Report) { now.Preparation = id })
+func (r *report) setPreparation(p api.Preparation) {
+	r.preparation = p
+	r.update(func(now *api.Report) { now.Preparation = p })
 }
 
 // pauseProxies announces a cutover to the proxies that keep sessions, and waits until all have paused them or timeout has passed.

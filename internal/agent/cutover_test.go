@@ -24,19 +24,21 @@ func TestLeaderWaitsForProxies(t *testing.T) {
 				leader := b.leader()
 				proxies := leader.node.Report().Proxies
 				stream := proxies.Add(health.Proxy{ID: "proxy"}, true)
-				b.ask(leader.name, b.replica().name)
-				b.until("the preparation is announced", time.Minute, func() bool { return leader.node.Report().Preparation != 0 })
+				candidate := b.replica().name
+				b.ask(leader.name, candidate)
+				b.until("the preparation is announced", time.Minute, func() bool { return leader.node.Report().Preparation.ID != 0 })
 				began := time.Now()
 				waited := b.until("the preparation ends", time.Minute, func() bool {
 					r := leader.node.Report()
-					if r.Preparation == 0 {
+					if r.Preparation.ID == 0 {
 						return true
 					}
 					require.Equal(t, cluster.StateRunning, r.State)
 					require.Zero(t, r.Cutover)
+					require.Equal(t, candidate, r.Preparation.Candidate)
 					switch elapsed := time.Since(began); {
 					case elapsed >= c.acknowledgesAfter:
-						proxies.CheckIn("proxy", "", stream.AnnouncementID(r.Preparation))
+						proxies.CheckIn("proxy", "", stream.AnnouncementID(r.Preparation.ID))
 					case elapsed < c.checksInFor:
 						proxies.CheckIn("proxy", "", "")
 					}

@@ -39,7 +39,7 @@ func (r *preparer) prepareSwitchover(ctx context.Context, p *preparation, candid
 	if err := r.prepareCandidate(ctx, p, candidate); err != nil {
 		return err
 	}
-	r.disconnectIdleSessions(ctx, p)
+	r.prepareProxies(ctx, p, candidate.Name)
 	if err := r.checkpointBeforeSwitchover(ctx, p); err != nil {
 		return err
 	}
@@ -77,10 +77,10 @@ func (r *preparer) prepareCandidate(ctx context.Context, p *preparation, candida
 	return ctx.Err()
 }
 
-func (r *preparer) disconnectIdleSessions(ctx context.Context, p *preparation) {
+func (r *preparer) prepareProxies(ctx context.Context, p *preparation, candidate string) {
 	if r.report.Load().Writable && !r.isUrgent() {
-		p.setStep("waiting for the proxies to disconnect idle sessions")
-		r.report.prepareProxies(ctx)
+		p.setStep("waiting for the proxies to prepare their sessions")
+		r.report.prepareProxies(ctx, candidate)
 	}
 }
 
@@ -101,7 +101,7 @@ const slowCheckpointRemedy = "reduce the write load, or accept a longer outage b
 // prepareRestart shortens the shutdown checkpoint, or a standby's last restartpoint. It refuses the restart only for
 // slowness: if checkpoints fail, the restart may be the remedy.
 func (r *preparer) prepareRestart(ctx context.Context, p *preparation) error {
-	r.disconnectIdleSessions(ctx, p)
+	r.prepareProxies(ctx, p, "")
 	err := r.server.CheckpointUntilShort(ctx, r.maxFinalCheckpointDuration(), p.setStep)
 	if errors.Is(err, pgserver.ErrSlowCheckpoints) {
 		return fmt.Errorf("%w, so PostgreSQL keeps running; %s", err, slowCheckpointRemedy)

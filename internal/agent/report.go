@@ -26,12 +26,12 @@ import (
 type report struct {
 	component.Env
 
-	current  atomic.Pointer[api.Report]
-	replaced chan struct{}        // the channel Replaced of current
-	task     atomic.Pointer[task] // the task that the published status names, or nil
-	proxies  api.ProxyRegistry
-	// announcements counts the cutovers and preparations that were announced to proxies. preparation is the current one, or 0.
-	announcements, preparation int
+	current       atomic.Pointer[api.Report]
+	replaced      chan struct{}        // the channel Replaced of current
+	task          atomic.Pointer[task] // the task that the published status names, or nil
+	proxies       api.ProxyRegistry
+	announcements int // how many cutovers and preparations have been announced to proxies
+	preparation   api.Preparation
 	decisionRing
 	lastDecision     policy.Decision
 	decisionProblems decisionProblemReporter

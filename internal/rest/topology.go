@@ -116,7 +116,9 @@ func (a *API) streamTopology(x *exchange, proxy health.Proxy) *textResponse {
 	for {
 		snapshot := x.topologySnapshot()
 		snapshot.Cutover = registration.AnnouncementID(x.report.Cutover)
-		snapshot.Preparation = registration.AnnouncementID(x.report.Preparation)
+		if snapshot.Preparation = registration.AnnouncementID(x.report.Preparation.ID); snapshot.Preparation != "" {
+			snapshot.Candidate = x.report.Preparation.Candidate
+		}
 		if event := snapshot.Event(); !bytes.Equal(event, sent) {
 			if !send(event) {
 				return nil

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -70,7 +71,9 @@ func (s *session) cancelRequest() {
 	ctx, cancel := context.WithTimeout(s.keeper.ctx, cancelTimeout)
 	defer cancel()
 	server := b.conn.RemoteAddr()
-	conn, err := s.keeper.dialTLS(ctx, server.Network(), server.String(), b.tls)
+	conn, err := dialTLS(ctx, func(ctx context.Context) (net.Conn, error) {
+		return s.keeper.dialer.DialContext(ctx, server.Network(), server.String())
+	}, b.tls)
 	if err != nil {
 		return // The protocol has no way to report a failure.
 	}

@@ -40,9 +40,10 @@ type conversation struct {
 	unansweredParses int
 	isUnnamedNew     bool // the unnamed statement was sent after the session was last synchronized
 
-	evidence sessionstate.Evidence
-	scanner  sessionstate.Scanner
-	setters  map[string][]int // for each statement that has them, the parameters that name a setting
+	hasPrepared bool // the client has prepared a statement with a name
+	evidence    sessionstate.Evidence
+	scanner     sessionstate.Scanner
+	setters     map[string][]int // for each statement that has them, the parameters that name a setting
 }
 
 // isBetweenRequests reports whether the client's next byte begins a request.
@@ -117,6 +118,8 @@ func (c *conversation) endRequest(messageType byte, head []byte) {
 		c.unansweredParses++
 		if len(first) == 0 {
 			c.setUnnamed(second, isComplete)
+		} else {
+			c.hasPrepared = true
 		}
 		if nameParameters != nil {
 			c.addSetter(string(first), nameParameters)
@@ -176,7 +179,10 @@ func (c *conversation) bind(nameParameters []int, head []byte) {
 	}
 }
 
-// fromServer follows a message that the client receives. head is set for CommandComplete and ReadyForQuery.
+// literalSettings affect what a literal means when its statement is prepared. The server reports every change of them.
+var literalSettings = []string{"DateStyle", "IntervalStyle", "TimeZone", "standard_conforming_strings"}
+
+// fromServer follows a message that the client receives. head is set for CommandComplete, ParameterStatus and ReadyForQuery.
 func (c *conversation) fromServer(messageType byte, head []byte) {
 	switch messageType {
 	case '1':
@@ -188,6 +194,12 @@ func (c *conversation) fromServer(messageType byte, head []byte) {
 		c.isCopyingIn, c.ignoredSyncs = false, 0
 		if string(head) == "LOAD\x00" {
 			c.evidence.Note(sessionstate.Library)
+		}
+		c.hasPrepared = c.hasPrepared || string(head) == "PREPARE\x00"
+	case 'S':
+		name, _, _ := bytes.Cut(head, []byte{0})
+		if c.hasPrepared && slices.Contains(literalSettings, string(name)) {
+			c.evidence.MayReinterpret = true
 		}
 	case 'E':
 		// A COPY that fails may or may not have read its Syncs. They stay pending, so the session may never count as idle again.

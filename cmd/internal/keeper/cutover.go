@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -88,14 +89,14 @@ func (k *Keeper) setTerm(current proxy.Topology, hasPrimary bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if t := k.term; t != nil {
-		if hasPrimary && t.primary.Address == current.Primary.Address && t.cas == current.CACertificates {
+		if hasPrimary && isSameServer(t.primary, current.Primary) && t.cas == current.CACertificates {
 			return
 		}
 		t.end()
 		k.term = nil
 	}
 	if hasPrimary {
-		k.term = &term{primary: current.Primary, cas: current.CACertificates, tls: k.TLS(current)}
+		k.term = &term{primary: current.Primary, cas: current.CACertificates, tls: k.TLS(current.Primary, current.CACertificates)}
 		k.term.ctx, k.term.end = context.WithCancel(k.ctx)
 		close(k.changed)
 		k.changed = make(chan struct{})
@@ -128,12 +129,17 @@ func (k *Keeper) allSessions() []*session {
 // closeDisconnected ends the sessions that have not been used since an earlier cutover. A failover may have lost commits, and a closed
 // connection is how an application learns of it. The router closes the sessions that have a backend.
 func (k *Keeper) closeDisconnected() {
+	count := 0
 	for _, s := range k.allSessions() {
 		s.mu.Lock()
 		if s.state != nil {
 			s.end(errFailover)
+			count++
 		}
 		s.mu.Unlock()
+	}
+	if count > 0 {
+		k.Log.Info("closed the idle sessions that had no backend", "sessions", count, "reason", errFailover)
 	}
 }
 
@@ -156,11 +162,16 @@ func (k *Keeper) forEachSession(ctx context.Context, f func(*session)) {
 // prepare disconnects the idle sessions. It reads the state of the others too, because their backends then have the catalogs in their
 // caches, and are several times faster during the pause.
 func (k *Keeper) prepare(ctx context.Context) {
+	current, _ := k.Cluster.Topology()
 	k.forEachSession(ctx, func(s *session) {
 		obstacle := s.examine(ctx, busyTimeout, true)
 		s.mu.Lock()
-		defer s.mu.Unlock()
 		s.examined = obstacle
+		isActive := s.backend != nil
+		s.mu.Unlock()
+		if isActive && current.Candidate.Address != "" && (obstacle == nil || errors.Is(obstacle, busy)) {
+			s.openSpare(ctx, current)
+		}
 	})
 	k.Cluster.SetPrepared(true)
 	<-ctx.Done()

@@ -36,10 +36,8 @@ const (
 // Config configures a Keeper. All fields are required.
 type Config struct {
 	Cluster Cluster
-	// Dial connects to the primary, like proxy.Proxy.DialContext.
-	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// TLS returns the configuration that verifies the primary of a topology. It must offer no client certificate.
-	TLS func(proxy.Topology) *tls.Config
+	// TLS returns the configuration that verifies a server, given Topology.CACertificates. It must offer no client certificate.
+	TLS func(server proxy.Server, cas string) *tls.Config
 	// Hold is how long a new client waits for a primary.
 	Hold time.Duration
 	Log  *slog.Logger
@@ -52,12 +50,19 @@ type Cluster interface {
 	SetPaused(paused bool)
 }
 
+// A Dialer is the part of a proxy.Proxy that a Keeper uses.
+type Dialer interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
+	DialStandby(ctx context.Context, server proxy.Server) (net.Conn, error)
+}
+
 // A Keeper serves clients until it is closed. Its methods are safe for concurrent use.
 type Keeper struct {
 	Config
-	ctx   context.Context
-	stop  context.CancelCauseFunc
-	tasks sync.WaitGroup
+	dialer Dialer
+	ctx    context.Context
+	stop   context.CancelCauseFunc
+	tasks  sync.WaitGroup
 
 	loginDefaults *pgconn.Config
 	states        sessionstate.Reader
@@ -74,7 +79,7 @@ type Keeper struct {
 	surveyAt  time.Time
 }
 
-// New returns a Keeper that follows the cluster until Close is called.
+// New returns a Keeper, which must be started before it gets clients.
 func New(config Config) (*Keeper, error) {
 	// Nothing but the client's own password may authenticate it: no file, variable or Kerberos ticket of the proxy's account.
 	defaults, err := pgenv.ParseConfig("host=primary port=5432 user=none sslmode=disable sslcert='' sslkey='' sslrootcert='' " +
@@ -84,8 +89,13 @@ func New(config Config) (*Keeper, error) {
 	}
 	k := &Keeper{Config: config, loginDefaults: defaults, sessions: map[string]*session{}, changed: make(chan struct{})}
 	k.ctx, k.stop = context.WithCancelCause(context.Background())
-	k.tasks.Go(k.follow)
 	return k, nil
+}
+
+// Start follows the cluster until Close is called. It is separate from New because the proxy that dials needs TakeOver.
+func (k *Keeper) Start(dialer Dialer) {
+	k.dialer = dialer
+	k.tasks.Go(k.follow)
 }
 
 // Close closes the listeners and the sessions. Serve and TakeOver must not be called meanwhile or afterward.

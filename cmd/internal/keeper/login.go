@@ -22,8 +22,11 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// login opens a backend for the session. The notices are those that the server has sent meanwhile.
-func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byte, err error) {
+// A dialFunc connects to one server.
+type dialFunc func(context.Context) (net.Conn, error)
+
+// login opens a backend for the session, and runs warmUpSQL on it unless that is empty. The notices are those that the server has sent.
+func (s *session) login(ctx context.Context, dial dialFunc, verifier *tls.Config, warmUpSQL string) (b *backend, notices []byte, err error) {
 	config := s.keeper.loginDefaults.Copy()
 	config.User, config.Database, config.Password = s.startup.user(), s.startup.database(), s.password
 	config.RuntimeParams = s.startup.parameters
@@ -33,12 +36,12 @@ func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byt
 	}
 	// pgconn's errors do not wrap all causes, and it dials again to cancel a login that has failed.
 	var ownErr error
-	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+	config.DialFunc = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		if network != "tcp" {
 			return nil, net.ErrClosed
 		}
 		var conn net.Conn
-		conn, ownErr = s.keeper.dialTLS(ctx, network, address, t.tls)
+		conn, ownErr = dialTLS(ctx, dial, verifier)
 		return conn, ownErr
 	}
 	config.BuildFrontend = func(server io.Reader, w io.Writer) *pgproto3.Frontend {
@@ -49,11 +52,16 @@ func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byt
 		}}, w)
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
-	if err != nil {
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return nil, nil, pgErr // Its wrapping names a host that does not exist.
+	} else if err != nil {
 		return nil, nil, cmp.Or(ownErr, err)
 	}
+	if warmUpSQL != "" {
+		err = conn.Exec(ctx, warmUpSQL).Close()
+	}
 	// On a busy machine, pgconn may have left a read running, which would take the next response.
-	if err := conn.SyncConn(ctx); err != nil {
+	if err = cmp.Or(err, conn.SyncConn(ctx)); err != nil {
 		_ = conn.Close(ctx)
 		return nil, nil, err
 	}
@@ -67,7 +75,7 @@ func (s *session) login(ctx context.Context, t *term) (b *backend, notices []byt
 	return &backend{
 		conn:       encrypted,
 		socket:     socket.Conn,
-		tls:        t.tls,
+		tls:        verifier,
 		key:        pgproto3.CancelRequest{ProcessID: hijacked.PID, SecretKey: bytes.Clone(hijacked.SecretKey)},
 		parameters: hijacked.ParameterStatuses,
 		done:       make(chan struct{}),
@@ -124,8 +132,8 @@ func (t *transport) Read(data []byte) (int, error)  { return t.stream.Read(data)
 func (t *transport) Write(data []byte) (int, error) { return t.stream.Write(data) }
 
 // dialTLS connects to a server and verifies it.
-func (k *Keeper) dialTLS(ctx context.Context, network, address string, config *tls.Config) (net.Conn, error) {
-	conn, err := k.Dial(ctx, network, address)
+func dialTLS(ctx context.Context, dial dialFunc, config *tls.Config) (net.Conn, error) {
+	conn, err := dial(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -51,7 +52,8 @@ func (s *session) release() {
 // readState reads the state of a claimed session. It tries again after a transient error, until ctx is done.
 func (s *session) readState(ctx context.Context, b *backend) (*sessionstate.State, error) {
 	s.mu.Lock()
-	known := sessionstate.Session{Database: s.startup.database(), Evidence: &s.talk.evidence, Unnamed: s.talk.unnamed}
+	known := sessionstate.Session{User: s.startup.user(), Database: s.startup.database(),
+		Evidence: &s.talk.evidence, Unnamed: s.talk.unnamed}
 	s.mu.Unlock()
 	for {
 		state, err := s.keeper.states.Read(ctx, exchanger{s, b}, known)
@@ -108,15 +110,21 @@ func (s *session) isWorthRetrying(err error) bool {
 		return pgErr.Code == pgwire.CannotConnectNow || pgErr.Code == adminShutdown || s.isOpen && isTemporary
 	}
 	_, isPermanent := errors.AsType[permanentError](err)
-	return !isPermanent
+	_, isObstacle := errors.AsType[sessionstate.Obstacle](err)
+	return !isPermanent && !isObstacle
 }
 
 // connectInTerm makes one attempt. A cutover ends the term before it claims any session, so it either finds the new backend or keeps it
 // from being used.
 func (s *session) connectInTerm(ctx context.Context, t *term) error {
-	b, notices, err := s.login(ctx, t)
-	if err != nil {
-		return err
+	var notices []byte
+	var err error
+	b := s.takeSpare(t.primary)
+	if b == nil {
+		dial := func(ctx context.Context) (net.Conn, error) { return s.keeper.dialer.DialContext(ctx, "tcp", "") }
+		if b, notices, err = s.login(ctx, dial, t.tls, ""); err != nil {
+			return err
+		}
 	}
 	if _, err = s.claim(ctx); err == nil {
 		defer s.release()

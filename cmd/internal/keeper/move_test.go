@@ -50,6 +50,11 @@ func TestMovedState(t *testing.T) {
 		"SettingOfLibrary": {schema: "CREATE EXTENSION pg_trgm", setup: "SELECT set_limit(0.5)", query: "SELECT show_limit()", want: "0.5"},
 		"SettingOfDatabase": {schema: "ALTER DATABASE DB SET work_mem = '5MB'", meanwhile: "ALTER DATABASE DB SET work_mem = '6MB'",
 			query: "SHOW work_mem", want: "5MB"},
+		"NewDefault": {meanwhile: "ALTER DATABASE DB SET TimeZone = 'Asia/Tokyo'", setup: "SELECT 1",
+			query: "SELECT current_setting('TimeZone') = 'Asia/Tokyo'", want: "f"},
+		"SettingOfDefault": {schema: `CREATE TABLE t(a text DEFAULT set_config('app.a', '1', false) CHECK (set_config('app.b', '2', false) = '2'));
+			GRANT ALL ON t TO app`, setup: "INSERT INTO t DEFAULT VALUES",
+			query: "SELECT current_setting('app.' || 'a') || current_setting('app.' || 'b')", want: "12"},
 		"UncalledSetter": {schema: computedSetter + "CREATE EXTENSION dblink", query: "SELECT 1", want: "1"},
 		"Prepare":        {setup: "/* sum */ PREPARE q(int) AS SELECT $1 + 1;", query: "EXECUTE q(1)", want: "2"},
 		"ReleasedState": {setup: "CREATE TEMP TABLE t(); DROP TABLE t; LISTEN a; UNLISTEN *; SELECT pg_advisory_lock(1), pg_advisory_unlock(1)",
@@ -91,6 +96,7 @@ func TestObstacles(t *testing.T) {
 		"Load":            {"", "LOAD'auto_explain'", sessionstate.Library},
 		"CompoundPrepare": {"CREATE TABLE t()", "PREPARE q AS SELECT 1; INSERT INTO t DEFAULT VALUES", sessionstate.CompoundPrepare},
 		"InvalidPrepare":  {"CREATE TABLE t()", "DO $$BEGIN EXECUTE 'PREPARE q AS TABLE t'; DROP TABLE t; END$$", sessionstate.InvalidPrepare},
+		"RoundedSetting":  {"", "SET cursor_tuple_fraction = 0.1234567", sessionstate.RoundedSetting},
 		"ComputedName":    {"", "SELECT set_config('app.' || 'x', '1', false)", sessionstate.ComputedSetting},
 		"ComputedInDo":    {"", "DO $$BEGIN EXECUTE format('SET app.%I = 1', 'x'); END$$", sessionstate.ComputedSetting},
 		"ComputedInFunction": {computedSetter + "CREATE FUNCTION outermost() RETURNS text RETURN set_any('x')", "SELECT outermost()",
@@ -130,20 +136,24 @@ func TestObstacles(t *testing.T) {
 //make:ci
 func TestMove(t *testing.T) {
 	onEachVersion(t, map[string]func(*testing.T, *rig){
-		"PreparedStatements": testPreparedStatements,
-		"StaleStatements":    testStaleStatements,
-		"BoundName":          testBoundName,
-		"OpenTransaction":    testOpenTransaction,
-		"BriefObstacle":      testBriefObstacle,
-		"EndlessPipeline":    testEndlessPipeline,
-		"ExtendedCopy":       testExtendedCopy,
-		"LeavingClient":      testLeavingClient,
-		"LockedOutRole":      testLockedOutRole,
-		"Failover":           testFailover,
-		"Preparation":        testPreparation,
-		"LockedTable":        testLockedTable,
-		"ExactlyOnce":        testExactlyOnce,
-		"ParameterStatus":    testParameterStatus,
+		"PreparedStatements":    testPreparedStatements,
+		"StaleStatements":       testStaleStatements,
+		"BoundName":             testBoundName,
+		"OpenTransaction":       testOpenTransaction,
+		"BriefObstacle":         testBriefObstacle,
+		"EndlessPipeline":       testEndlessPipeline,
+		"ExtendedCopy":          testExtendedCopy,
+		"LeavingClient":         testLeavingClient,
+		"LockedOutRole":         testLockedOutRole,
+		"Failover":              testFailover,
+		"Preparation":           testPreparation,
+		"Spare":                 testSpare,
+		"ChangedLiterals":       testChangedLiterals,
+		"DefaultAddedMeanwhile": testDefaultAddedMeanwhile,
+		"ReplacedDatabase":      testReplacedDatabase,
+		"LockedTable":           testLockedTable,
+		"ExactlyOnce":           testExactlyOnce,
+		"ParameterStatus":       testParameterStatus,
 	})
 }
 
@@ -402,6 +412,78 @@ func testPreparation(t *testing.T, r *rig) {
 	require.Equal(t, "acme", run(t, idle, "SHOW app.tenant"), "the old primary still serves")
 }
 
+// A busy session logs in to the candidate beforehand. It must not use that backend too early, and a failover must end it like any other.
+func testSpare(t *testing.T, r *rig) {
+	conn := r.open()
+	prepare := func() (sparePID string) {
+		run(t, conn, "BEGIN; SET app.tenant = acme")
+		r.cluster.change(func(t *proxy.Topology) {
+			t.Preparing, t.Candidate = true, proxy.Server{Name: fmt.Sprint("pg", r.leaders+1), Address: t.Primary.Address}
+		})
+		r.await("the keeper has prepared", r.cluster.isPrepared.Load)
+		own := run(t, conn, "COMMIT; SELECT pg_backend_pid()")
+		return run(t, r.admin, "SELECT pid"+clientBackends+" AND pid <> "+own+" ORDER BY backend_start")
+	}
+	sparePID := prepare()
+	r.pause()
+	r.resume()
+	require.NotEqual(t, sparePID, run(t, conn, "SELECT pg_backend_pid()"), "the cutover was called off")
+
+	sparePID = prepare()
+	r.pause()
+	r.promote()
+	require.Equal(t, sparePID+"|acme", run(t, conn, "SELECT pg_backend_pid(), current_setting('app.tenant')"))
+	requireCancelable(t, r, conn)
+
+	prepare()
+	r.switchover() // This ends the spare too.
+	require.Equal(t, "acme", run(t, conn, "SHOW app.tenant"))
+
+	prepare()
+	r.pause()
+	r.promote()
+	run(t, conn, "SELECT 1")
+	r.promote()
+	requireTerminated(t, conn)
+	r.awaitValue("SELECT count(*)"+clientBackends, "0")
+}
+
+// A literal was interpreted when its statement was prepared, and would be interpreted differently now.
+func testChangedLiterals(t *testing.T, r *rig) {
+	conn := r.open()
+	run(t, conn, "SET TimeZone = UTC")
+	prepare(t, conn, "time", "SELECT extract(epoch FROM '1970-01-01'::timestamptz)::int")
+	prepare(t, conn, "word", "SELECT 'word'")
+	r.switchover()
+	got, err := execute(t, conn, "time")
+	require.NoError(t, err)
+	require.Equal(t, "0", got)
+	run(t, conn, "SET TimeZone = 'Asia/Tokyo'")
+	r.switchover()
+	_, err = execute(t, conn, "time")
+	requireCode(t, err, "0A000")
+	_, err = execute(t, conn, "word")
+	require.NoError(t, err)
+}
+
+func testDefaultAddedMeanwhile(t *testing.T, r *rig) {
+	conn := r.open()
+	r.switchover()
+	run(t, r.admin, "ALTER ROLE app IN DATABASE "+r.database+" SET search_path = other")
+	_, err := try(t, conn, "SHOW search_path")
+	requireCode(t, err, adminShutdown)
+}
+
+func testReplacedDatabase(t *testing.T, r *rig) {
+	run(t, r.admin, "CREATE DATABASE replaced")
+	conn := r.open("dbname=replaced")
+	r.switchover()
+	run(t, r.admin, "DROP DATABASE replaced")
+	run(t, r.admin, "CREATE DATABASE replaced")
+	_, err := try(t, conn, "SELECT 1")
+	requireCode(t, err, adminShutdown)
+}
+
 // Reading the state must not make a session wait for a table that it does not use at present.
 func testLockedTable(t *testing.T, r *rig) {
 	conn := r.open()
@@ -456,11 +538,14 @@ func testExactlyOnce(t *testing.T, r *rig) {
 	}
 }
 
+// The client learns of a parameter that differs on the new backend, as server_version does after an upgrade, and of no other.
 func testParameterStatus(t *testing.T, r *rig) {
-	conn := r.open()
+	run(t, r.admin, "CREATE USER promoted PASSWORD 'secret'")
+	conn := r.open("user=promoted")
 	run(t, conn, "SET TimeZone = 'Asia/Tokyo'")
-	run(t, r.admin, "ALTER DATABASE "+r.database+" SET IntervalStyle = iso_8601")
+	run(t, r.admin, "ALTER USER promoted SUPERUSER")
 	r.switchover()
-	require.Equal(t, run(t, conn, "SHOW IntervalStyle"), conn.ParameterStatus("IntervalStyle"))
+	run(t, conn, "SELECT 1")
+	require.Equal(t, "on", conn.ParameterStatus("is_superuser"))
 	require.Equal(t, "Asia/Tokyo", conn.ParameterStatus("TimeZone"))
 }

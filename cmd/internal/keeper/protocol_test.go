@@ -74,14 +74,20 @@ func (c *slowConn) Write(data []byte) (int, error) {
 	return n, err
 }
 
+// A slowDialer slows down another write of each connection.
+type slowDialer struct {
+	Dialer
+	dials atomic.Int32
+}
+
+func (d *slowDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := d.Dialer.DialContext(ctx, network, address)
+	return &slowConn{conn, d.dials.Add(1)}, err
+}
+
 // After a write that takes 15 ms, as on a busy machine, pgconn reads in the background. That must end before the keeper reads.
 func testSlowLogin(t *testing.T, r *rig) {
-	dial := r.Dial
-	var logins atomic.Int32
-	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dial(ctx, network, address)
-		return &slowConn{conn, logins.Add(1)}, err
-	}
+	r.dialer = &slowDialer{Dialer: r.dialer}
 	for range 10 {
 		require.Equal(t, "1", run(t, r.open(), "SELECT 1"))
 	}

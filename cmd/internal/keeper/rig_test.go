@@ -140,18 +140,15 @@ func (s *server) newRig(t *testing.T) *rig {
 	r.admin = connect(t, s.connString("user=postgres dbname="+r.database))
 	r.promote()
 
-	var p *proxy.Proxy
 	var err error
 	r.Keeper, err = New(Config{Cluster: r.cluster, Hold: patience, Log: slog.New(slog.NewTextHandler(&r.log, nil)),
-		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return p.DialContext(ctx, network, address)
-		},
-		TLS: func(proxy.Topology) *tls.Config { return &tls.Config{RootCAs: s.roots, ServerName: "127.0.0.1"} }})
+		TLS: func(proxy.Server, string) *tls.Config { return &tls.Config{RootCAs: s.roots, ServerName: "127.0.0.1"} }})
 	require.NoError(t, err)
 	t.Cleanup(r.Close)
-	p, err = proxy.New(proxy.Config{Source: r.cluster, TakeOver: r.TakeOver, Log: r.Log})
+	p, err := proxy.New(proxy.Config{Source: r.cluster, TakeOver: r.TakeOver, Log: r.Log})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = p.Close() })
+	r.Start(p)
 	forwards, err := p.Listen(proxy.Primary, "127.0.0.1:0")
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -62,7 +62,8 @@ type session struct {
 	parameters map[string]string   // what the client has been told in ParameterStatus messages
 	backend    *backend            // nil while the session is disconnected
 	state      *sessionstate.State // not nil while it is disconnected, except before the first login
-	claims     int                 // how many goroutines have claimed the session, or wait to
+	spare      *spare
+	claims     int // how many goroutines have claimed the session, or wait to
 	isClaimed  bool
 	cancelHeld context.CancelCauseFunc // not nil while a request is held
 	examined   error                   // the obstacle that the last preparation has found

@@ -87,7 +87,7 @@ func RequestStatus(ctx context.Context, network, address string) (status Status,
 		return status, err
 	}
 	if err := json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&status); err != nil {
-		return status, fmt.Errorf("%s does not respond like the kept address of a proxy: %w", address, err)
+		return status, fmt.Errorf("%s is not the kept address of a proxy", address)
 	}
 	return status, nil
 }

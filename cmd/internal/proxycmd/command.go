@@ -144,26 +144,26 @@ func (o options) run(ctx context.Context, kept []net.Listener, log *slog.Logger,
 
 	config.Source = watcher
 	config.Log = log
-	var p *proxy.Proxy
 	var k *keeper.Keeper
 	if watchConfig.HasPool {
 		verifier, err := o.cluster.serverVerifier()
 		if err != nil {
 			return err
 		}
-		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-			return p.DialContext(ctx, network, address)
-		}
-		if k, err = keeper.New(keeper.Config{Cluster: watcher, Dial: dial, TLS: verifier, Hold: config.Hold, Log: log}); err != nil {
+		if k, err = keeper.New(keeper.Config{Cluster: watcher, TLS: verifier, Hold: config.Hold, Log: log}); err != nil {
 			return err
 		}
 		defer k.Close()
 		config.TakeOver = k.TakeOver
 	}
-	if p, err = proxy.New(config); err != nil {
+	p, err := proxy.New(config)
+	if err != nil {
 		return err
 	}
 	defer func() { _ = p.Close() }()
+	if k != nil {
+		k.Start(p)
+	}
 	if err := listen(p, proxy.Read, o.readListen, log); err != nil {
 		return fmt.Errorf("--read-listen: %w", err)
 	}

@@ -76,18 +76,18 @@ func listenLocally(address string) (net.Listener, error) {
 	return listener, os.Chmod(address, 0o666) //nolint:gosec // The server authenticates the clients, and the directory can restrict them.
 }
 
-// serverVerifier returns the function with which the keeper verifies the primary. With a token, the server needs the certificate of a data
+// serverVerifier returns the function with which the keeper verifies a server. With a token, the server needs the certificate of a data
 // member. Otherwise it needs one that a client of the proxy would accept, or one for the server's own address.
-func (o clusterOptions) serverVerifier() (func(proxy.Topology) *tls.Config, error) {
+func (o clusterOptions) serverVerifier() (func(proxy.Server, string) *tls.Config, error) {
 	rest, err := o.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
-	return func(t proxy.Topology) *tls.Config {
-		cas, _ := pki.ParseCertificates([]byte(t.CACertificates))
+	return func(server proxy.Server, caCertificates string) *tls.Config {
+		cas, _ := pki.ParseCertificates([]byte(caCertificates))
 		config := pki.TLSConfigTrustingDataMembers(cas...)
 		if len(o.urls) > 0 {
-			host, _, _ := net.SplitHostPort(t.Primary.Address)
+			host, _, _ := net.SplitHostPort(server.Address)
 			config.MinVersion = rest.MinVersion
 			config.VerifyConnection = func(state tls.ConnectionState) error { return verifyChain(state, rest.RootCAs, host) }
 			config = pki.RefusingWitnesses(config)

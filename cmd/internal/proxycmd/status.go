@@ -38,7 +38,7 @@ session between two transactions. Sessions that it only forwards are not counted
 				closed += status.Unmovable[reason]
 				reasons += fmt.Sprintf("  %s: %d\n", reason, status.Unmovable[reason])
 			}
-			_, err = fmt.Fprintf(out, "Primary: %s\nKept sessions that a switchover would move: %d\nKept sessions that it would close: %d\n%s",
+			_, err = fmt.Fprintf(out, "Last known primary: %s\nKept sessions that a switchover would move: %d\nKept sessions that it would close: %d\n%s",
 				cmp.Or(status.Primary, "none"), status.Movable, closed, reasons)
 			return err
 		},

@@ -9,7 +9,8 @@ import (
 )
 
 // catalogVersionSQL changes whenever the result of routinesSQL may have. OIDs below 16384 belong to PostgreSQL itself.
-const catalogVersionSQL = `SELECT concat_ws(' ', count(*), sum(xmin::text::bigint), pg_client_encoding()) FROM (
+const catalogVersionSQL = `SELECT concat_ws(' ', count(*), sum(xmin::text::bigint), pg_client_encoding(),
+	(SELECT max(oid) FROM pg_attrdef), (SELECT max(oid) FROM pg_constraint)) FROM (
 	SELECT xmin FROM pg_proc WHERE oid >= 16384
 	UNION ALL SELECT xmin FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid >= 16384
 	UNION ALL SELECT xmin FROM pg_rewrite WHERE oid >= 16384
@@ -32,6 +33,8 @@ const routinesSQL = `SELECT proname::text,
 	WHERE p.oid >= 16384 AND (lanname <> 'c' OR provolatile = 'v' AND '/' || probin !~ '` + statelessLibraries + `')
 	UNION ALL SELECT lanname, 'language', false, '' FROM pg_language WHERE lanispl AND lanname <> 'plpgsql'
 	UNION ALL SELECT '', '', true, pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ':funcid (2078|1599) '
+	UNION ALL SELECT '', '', true, pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text ~ ':funcid (2078|1599) '
+	UNION ALL SELECT '', '', true, pg_get_constraintdef(oid) FROM pg_constraint WHERE conbin::text ~ ':funcid (2078|1599) '
 	UNION ALL SELECT '', '', true, concat_ws(';', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy`
 
 // A catalog is what the code in a database shows about the state of its sessions. It is not modified after readCatalog.

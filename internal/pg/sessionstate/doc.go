@@ -4,8 +4,8 @@
 // [Scanner] therefore collects names from the session's statements, and a [Reader] adds those in the database's functions, rules and
 // policies. Both also look for signs of state that nothing can read, and err on the side of finding an [Obstacle].
 //
-// A move loses only state whose loss yields nothing but an error: currval, lastval, temporary replication slots, and an unnamed
-// statement that the caller has not kept. The values that a sequence has cached become a gap, as after any disconnection.
+// A move loses only state whose loss yields nothing but an error: currval, lastval, temporary replication slots, a backup in progress, and an
+// unnamed statement that the caller has not kept. The values that a sequence has cached become a gap, as after any disconnection.
 package sessionstate
 
 // An Obstacle is the reason why a session cannot be moved.
@@ -31,5 +31,10 @@ const (
 	// It may become valid again, for example when its table is created again. Drivers prepare their own statements again after an error, but
 	// nobody would repeat a PREPARE.
 	InvalidPrepare Obstacle = "PREPARE that is invalid at present"
-	Unreadable     Obstacle = "unreadable state"
+	// PostgreSQL shows only six digits of a real number.
+	RoundedSetting Obstacle = "setting with six or more digits"
+	// A new backend would get it, and the session's own value cannot be restored.
+	NewDefault    Obstacle = "new default of the role or database"
+	OtherDatabase Obstacle = "database that was replaced"
+	Unreadable    Obstacle = "unreadable state"
 )

@@ -15,8 +15,11 @@ import (
 
 // State is the state of a session, apart from its startup parameters.
 type State struct {
-	settings   []setting // in the order in which they must be set
-	statements []statement
+	databaseOID string
+	user        string
+	settings    []setting // in the order in which they must be set
+	statements  []statement
+	defaults    []string // the settings for which the role or the database has a default
 }
 
 type setting struct {
@@ -49,19 +52,38 @@ const overviewSQL = `SELECT (` + catalogVersionSQL + `),
 // overviewObstacles are the meanings of the last columns of overviewSQL.
 var overviewObstacles = []Obstacle{Listening, AdvisoryLock, TemporaryObjects, HeldCursor}
 
+// defaultsSQL lists the settings for which the role $1 or the current database has a default, and returns that database's OID.
+const defaultsSQL = `SELECT pg_catalog.array_to_string(ARRAY(
+	SELECT pg_catalog.lower(pg_catalog.split_part(pg_catalog.unnest(setconfig), '=', 1)) FROM pg_catalog.pg_db_role_setting
+	WHERE setrole OPERATOR(pg_catalog.=) ANY (ARRAY[0::pg_catalog.oid, pg_catalog.to_regrole(pg_catalog.quote_ident($1))])
+		AND (setdatabase OPERATOR(pg_catalog.=) 0::pg_catalog.oid OR setdatabase OPERATOR(pg_catalog.=)
+			(SELECT oid FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) pg_catalog.current_database()))), ','),
+	(SELECT oid FROM pg_catalog.pg_database WHERE datname OPERATOR(pg_catalog.=) pg_catalog.current_database())`
+
 const statementsSQL = `SELECT name, statement, from_sql FROM pg_prepared_statement() WHERE name <> '` + ownStatement + `' ORDER BY prepare_time`
 
-// settingsSQL runs without isolateSQL, which would hide the session's values, so it qualifies every name. It includes the settings of
-// the role and the database, because a running session keeps those when they are changed.
-const settingsSQL = `SELECT COALESCE(s.name, custom), pg_catalog.current_setting(COALESCE(s.name, custom)),
-		source OPERATOR(pg_catalog.=) 'session'
+// settingsSQL runs without isolateSQL, which would hide the session's values, so it qualifies every name. It includes the settings for
+// which the role or the database had or has a default, because a running session keeps its values when those are changed.
+const settingsSQL = `SELECT COALESCE(s.name, custom), pg_catalog.current_setting(COALESCE(s.name, custom), true),
+		source OPERATOR(pg_catalog.=) 'session', vartype, pg_catalog.current_setting(COALESCE(s.name, custom), true) IS NULL
 	FROM pg_catalog.pg_show_all_settings() s
 	FULL JOIN pg_catalog.string_to_table($1, ',') custom ON pg_catalog.lower(s.name) OPERATOR(pg_catalog.=) custom
-	WHERE s.name IS NULL AND pg_catalog.current_setting(custom, true) IS NOT NULL OR source OPERATOR(pg_catalog.=) 'session'
-		OR context OPERATOR(pg_catalog.=) 'user' AND source OPERATOR(pg_catalog.=) ANY ('{global,database,user,database user}')`
+	WHERE s.name IS NULL OR source OPERATOR(pg_catalog.=) 'session'
+		OR context OPERATOR(pg_catalog.=) 'user'
+			AND (custom IS NOT NULL OR source OPERATOR(pg_catalog.=) ANY ('{global,database,user,database user}'))`
 
 // lonePrepare matches a query string that has no statement besides a PREPARE.
 var lonePrepare = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*[^*]*\*/)*prepare\b[^;]*[;\s]*$`)
+
+// dependentLiteral matches a statement with a literal whose meaning may depend on DateStyle, TimeZone, IntervalStyle or
+// standard_conforming_strings.
+var dependentLiteral = regexp.MustCompile(`(?i)^[^']*(?:'[^']*'[^']*)*?'[^']*(?:[\d\\]|today|tomorrow|yesterday)`)
+
+var sixDigits = regexp.MustCompile(`[1-9](?:\.?\d){5}`)
+
+func splitNames(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
 
 // A Reader reads the state of the sessions of one cluster. It is safe for concurrent use, and its zero value is ready.
 type Reader struct {
@@ -70,8 +92,8 @@ type Reader struct {
 
 // A Session is what the caller knows about a session from its traffic.
 type Session struct {
-	Database string
-	Evidence *Evidence
+	User, Database string
+	Evidence       *Evidence
 	// Unnamed is the text of the unnamed statement that was last parsed, or nil.
 	Unnamed []byte
 }
@@ -84,13 +106,15 @@ func (r *Reader) Read(ctx context.Context, backend Backend, session Session) (*S
 	var b batch
 	b.query(isolateSQL)
 	b.query(overviewSQL)
+	b.query(defaultsSQL, session.User)
 	b.query(statementsSQL)
 	b.sync()
 	results, err := b.run(ctx, backend)
 	if err != nil {
 		return nil, err
 	}
-	identity, overview, statements := results[0].rows[0], results[0].rows[1], results[0].rows[2:]
+	rows := results[0].rows
+	identity, overview, defaults, statements := rows[0], rows[1], rows[2], rows[3:]
 	if i := slices.Index(overview[1:], "t"); i >= 0 {
 		return nil, overviewObstacles[i]
 	}
@@ -102,19 +126,21 @@ func (r *Reader) Read(ctx context.Context, backend Backend, session Session) (*S
 		return nil, obstacle
 	}
 
-	state := new(State)
+	state := &State{user: session.User, defaults: splitNames(defaults[0]), databaseOID: defaults[1]}
 	for _, row := range statements {
 		s := statement{name: row[0], text: row[1], isFromSQL: row[2] == "t"}
 		if s.isFromSQL && !lonePrepare.MatchString(s.text) {
 			return nil, CompoundPrepare
 		}
+		s.isStale = session.Evidence.MayReinterpret && dependentLiteral.MatchString(s.text)
 		state.statements = append(state.statements, s)
 	}
 	if session.Unnamed != nil {
 		state.statements = append(state.statements, statement{text: string(session.Unnamed)})
 	}
-	custom := slices.AppendSeq(slices.Collect(maps.Keys(c.settings)), maps.Keys(session.Evidence.settings))
-	if err := state.readDetails(ctx, backend, custom); err != nil {
+	custom := slices.Concat(slices.Collect(maps.Keys(c.settings)), slices.Collect(maps.Keys(session.Evidence.settings)), state.defaults)
+	slices.Sort(custom)
+	if err := state.readDetails(ctx, backend, slices.Compact(custom)); err != nil {
 		return nil, err
 	}
 	// These come last, because the roles may lack the right to change the other settings.
@@ -149,8 +175,17 @@ func (s *State) readDetails(ctx context.Context, backend Backend, customSettings
 		return err
 	}
 	for _, row := range results[0].rows {
+		switch isUndefined := row[4] == "t"; {
+		case isUndefined && slices.Contains(s.defaults, row[0]):
+			return NewDefault
+		case isUndefined:
+			continue
+		case row[2] == "t" && row[3] == "real" && sixDigits.MatchString(row[1]):
+			return RoundedSetting
+		}
 		switch one := (setting{name: row[0], value: row[1], isExplicit: row[2] == "t"}); one.name {
 		case "transaction_isolation", "transaction_read_only", "transaction_deferrable": // Each transaction begins with the defaults.
+		case "role", "session_authorization": // Read adds them.
 		case "client_encoding": // The other values are in this encoding.
 			s.settings = slices.Insert(s.settings, 0, one)
 		default:
@@ -162,10 +197,10 @@ func (s *State) readDetails(ctx context.Context, backend Backend, customSettings
 			return r.err
 		}
 		st := &s.statements[i]
-		if r.err != nil && st.isFromSQL {
+		st.parameters, st.columns, st.isStale = r.parameters, r.columns, st.isStale || r.err != nil
+		if st.isStale && st.isFromSQL {
 			return InvalidPrepare
 		}
-		st.parameters, st.columns, st.isStale = r.parameters, r.columns, r.err != nil
 	}
 	s.statements = slices.DeleteFunc(s.statements, func(st statement) bool { return st.name == "" && st.isStale })
 	return nil

@@ -2,7 +2,9 @@ package sessionstate
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -10,10 +12,15 @@ import (
 const applySettingSQL = `SELECT pg_catalog.set_config($1, $2, false)
 	WHERE $3 OR COALESCE(pg_catalog.current_setting($1, true) OPERATOR(pg_catalog.<>) $2, true)`
 
+// WarmUpSQL changes nothing, and loads what Restore needs into the caches of a new backend.
+var WarmUpSQL = strings.NewReplacer("$1", "'role'", "$2", "pg_catalog.current_setting('role')", "$3", "false").
+	Replace(defaultsSQL + ";" + applySettingSQL)
+
 // Restore recreates the state on a new backend that has logged in with the session's startup parameters. After an error, the backend
 // must not be used.
 func (s *State) Restore(ctx context.Context, backend Backend) error {
 	var b batch
+	b.query(defaultsSQL, s.user)
 	b.prepare(applySettingSQL)
 	for _, one := range s.settings {
 		b.execute(one.name, one.value, strconv.FormatBool(one.isExplicit))
@@ -36,13 +43,20 @@ func (s *State) Restore(ctx context.Context, backend Backend) error {
 	if err != nil {
 		return err
 	}
+	defaults := results[0].rows[0]
+	if defaults[1] != s.databaseOID { // Without a backend, the session did not keep its database from being dropped.
+		return OtherDatabase
+	}
+	if slices.ContainsFunc(splitNames(defaults[0]), func(name string) bool { return !slices.Contains(s.defaults, name) }) {
+		return NewDefault
+	}
 	var stale []statement
 	for i, r := range results[1:] {
 		if IsTransient(r.err) {
 			return r.err
 		}
 		// The client decodes rows by the description that it got before the move, and the schema may have changed since.
-		if st := s.statements[i]; st.isStale || r.err != nil || r.columns != st.columns {
+		if st := s.statements[i]; st.isStale || r.err != nil || r.columns != st.columns || !slices.Equal(r.parameters, st.parameters) {
 			stale = append(stale, st)
 		}
 	}

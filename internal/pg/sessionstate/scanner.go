@@ -20,8 +20,10 @@ const (
 type Evidence struct {
 	// Obstacle is the first one that was found, or empty.
 	Obstacle Obstacle
-	settings map[string]bool // the names of custom settings
-	calls    callSet
+	// MayReinterpret is set if a setting that affects literals has changed since the session first prepared a statement.
+	MayReinterpret bool
+	settings       map[string]bool // the names of custom settings
+	calls          callSet
 }
 
 // Note records an obstacle, unless there is one already.
@@ -100,8 +102,10 @@ var (
 	// computedTarget matches a name that format, || or concat completes, or that a comment or a Unicode escape hides.
 	computedTarget = regexp.MustCompile(`(?i)^(?:\s+` + setScope + `(?:[\w."]*(?:` + placeholder + `|` + endOfString + `\|\|)|(?:[\w."]*\.)?` +
 		endOfString + `,|u&)|\s*` + setScope + `(?:[\w"]+\s*\.\s*)*[\w"]*\s*(?:/\*|--)|'+\s*\|\||\s{200})`)
-	firstArgument = regexp.MustCompile(`^"?\s*\([\s(]*(?:'+(` + settingName + `)'+|\$(\d{1,4}))[\s)]*(?:::[\w ."]+)?[\s)]*[,)]`)
+	firstArgument = regexp.MustCompile(`(?i)^"?\s*\([\s(]*(?:cast\s*\(\s*)?(?:'+(` + settingName + `)'+|\$(\d{1,4}))` +
+		`(?:\s+as\s[\w ]+)?[\s)]*(?:::[\w ."]+)?[\s)]*(,?)`)
 	callOrComment = regexp.MustCompile(`^"?\s*(?:\(|/\*|--|$)`)
+	joinedTarget  = regexp.MustCompile(`(?i)^(?:\s+(?:session|local))?'+\s*,`)
 	loadTarget    = regexp.MustCompile(`^\s+(?:'+[\w$/]|` + placeholder + `|'\s*\|\|)`)
 	languageName  = regexp.MustCompile(`^\s+['"]*(\w+)`)
 )
@@ -122,6 +126,7 @@ type Scanner struct {
 
 	rest        []byte // the end of the previous part, which lacked its lookahead
 	isClause    bool   // a SET would belong to an UPDATE or ALTER
+	joinsWords  bool   // the statement calls concat_ws
 	followsWord bool   // no statement can begin here
 }
 
@@ -141,6 +146,7 @@ func (s *Scanner) Scan(e *Evidence, text []byte, isLast bool) {
 			i++
 			s.followsWord = s.followsWord && (c == ' ' || c == '\t' || c == '"')
 			s.isClause = s.isClause && c != ';' && c != '='
+			s.joinsWords = s.joinsWords && c != ';'
 			continue
 		}
 		start, end := i, min(i+lookahead, len(text))
@@ -175,6 +181,8 @@ func (s *Scanner) scanWord(e *Evidence, word, after []byte) {
 		s.isClause = true
 	case "begin", "then", "else", "loop", "execute":
 		s.isClause, s.followsWord = false, false
+	case "concat_ws":
+		s.joinsWords = true
 	case "set", "reset":
 		s.scanSet(e, after, mayBeginStatement)
 	case "set_config":
@@ -202,7 +210,7 @@ func (s *Scanner) scanWord(e *Evidence, word, after []byte) {
 }
 
 func (s *Scanner) scanSet(e *Evidence, after []byte, mayBeginStatement bool) {
-	if mayBeginStatement && computedTarget.Match(after) {
+	if mayBeginStatement && (computedTarget.Match(after) || s.joinsWords && joinedTarget.Match(after)) {
 		e.Note(ComputedSetting)
 	}
 	if !mayBeginStatement && bytes.IndexByte(after, '.') < 0 { // This spares most UPDATEs the pattern.
@@ -218,7 +226,7 @@ func (s *Scanner) scanSet(e *Evidence, after []byte, mayBeginStatement bool) {
 
 func (s *Scanner) scanSetConfig(e *Evidence, after []byte) {
 	switch match := firstArgument.FindSubmatch(after); {
-	case match == nil:
+	case match == nil || string(match[3]) != ",":
 		if callOrComment.Match(after) {
 			e.Note(ComputedSetting)
 		}

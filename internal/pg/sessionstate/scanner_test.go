@@ -19,6 +19,7 @@ var scannerCases = []struct {
 	{text: "-- update the tenant\nSET\napp.t = 1", settings: "app.t"},
 	{text: `SELECT pg_catalog.set_config('a.b', $1, false), "set_config" (('c.d')::text, '', true), current_setting('e.f')`, settings: "a.b c.d e.f"},
 	{text: `EXECUTE 'SELECT set_config(''a.b'', $1, false)'; EXECUTE format('SET c.d = %L', v); EXECUTE 'SET e.f TO ' || v`, settings: "a.b c.d e.f"},
+	{text: `SELECT set_config(CAST('a.b' AS text), '', false)`, settings: "a.b"},
 	{text: `SET app.größe = 1`, settings: "app.größe"},
 
 	// These are common, and must not cost a session its move.
@@ -39,6 +40,8 @@ var scannerCases = []struct {
 	{text: `EXECUTE $q$SET app.$q$ || n`, settings: "app.$q$", obstacle: ComputedSetting},
 	{text: `IF op = 'UPDATE' THEN EXECUTE format('SET LOCAL %1$I.%2$I = 1', a, b)`, obstacle: ComputedSetting},
 	{text: `q := concat('SET app.', n, ' = 1')`, obstacle: ComputedSetting},
+	{text: `EXECUTE concat_ws(' ', 'SET', n, '= 1')`, obstacle: ComputedSetting},
+	{text: `SELECT set_config(('a.b') || n, '', false)`, obstacle: ComputedSetting},
 	{text: `SET /* tenant */ a.b = 1`, obstacle: ComputedSetting},
 	{text: `SET a /* tenant */ . b = 1`, obstacle: ComputedSetting},
 	{text: `SET U&"a.b" = 1`, obstacle: ComputedSetting},

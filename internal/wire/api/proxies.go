@@ -19,6 +19,12 @@ type ProxyRegistry struct {
 	streams []*ProxyStream
 }
 
+// Preparation asks the proxies to prepare for a cutover while the primary still serves. Its zero value asks for nothing.
+type Preparation struct {
+	ID        int
+	Candidate string // the member that will take over, or empty
+}
+
 // ProxyStream is the registration of one stream. A proxy may have several, through different addresses of the member.
 type ProxyStream struct {
 	registry    *ProxyRegistry

@@ -34,9 +34,9 @@ type Report struct {
 	Verdict *Verdict
 	// Proxies lists the connected proxies, which change between HA cycles. All reports of a node have the same registry.
 	Proxies *ProxyRegistry
-	// Cutover numbers the planned stop of the primary that the running task announces to the proxies, and Preparation the request
-	// to disconnect idle sessions that precedes it. Each is 0 if there is none.
-	Cutover, Preparation int
+	// Cutover numbers the planned stop of the primary that the running task announces to the proxies. It is 0 if there is none.
+	Cutover     int
+	Preparation Preparation
 	// Backups returns the current state of the backups, which changes between HA cycles, without blocking. It is nil unless
 	// the member is the leader and has a backup tool.
 	Backups func() backup.Status

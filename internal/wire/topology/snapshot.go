@@ -31,6 +31,8 @@ type Snapshot struct {
 	Cutover string `json:"cutover,omitempty"`
 	// Preparation is like Cutover, for the step before it: the proxy disconnects its idle sessions while the primary still serves.
 	Preparation string `json:"preparation,omitempty"`
+	// Candidate is the member that will take over after the Preparation. It is empty before a restart or an upgrade.
+	Candidate string `json:"candidate,omitempty"`
 }
 
 // Member describes a data member.

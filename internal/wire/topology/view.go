@@ -37,6 +37,8 @@ type Routes struct {
 	// Cutover and Preparing report whether the leader announces a cutover, or its preparation. Only an open stream counts, because a
 	// leader that has failed cannot withdraw its announcement.
 	Cutover, Preparing bool
+	// Candidate is the standby that will take over. It is zero unless a switchover is being prepared.
+	Candidate Member
 }
 
 // NewView returns a view that ignores the claims of terms before known, which may be zero.
@@ -141,7 +143,11 @@ func (v *View) Routes() Routes {
 		// must not wait for all the others.
 		primary = leader.Self
 	}
-	return Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: cutover, Preparing: preparing}
+	routes := Routes{Term: v.term, Primary: primary, Standbys: v.standbys(all, primary.Name), Cutover: cutover, Preparing: preparing}
+	if preparing {
+		routes.Candidate = leader.other(leader.Candidate)
+	}
+	return routes
 }
 
 func (v *View) primary(all []received) Member {
