@@ -234,6 +234,7 @@ func (k *Keeper) pause(ctx context.Context) {
 // is held until ctx is done. So it ends when the server stops, and continues if the cutover is called off.
 func (s *session) pause(ctx context.Context, drained func()) {
 	began, obstacle := time.Now(), error(sessionstate.Replication)
+	before, _ := s.keeper.Cluster.Topology()
 	// The server's shutdown waits for the acknowledgments of a replication client, so that must not be held.
 	for mayContinue := true; !s.startup.isReplication(); {
 		s.setObstacle(busy)
@@ -250,8 +251,12 @@ func (s *session) pause(ctx context.Context, drained func()) {
 	}
 	s.setObstacle(obstacle)
 	drained()
-	if obstacle != nil {
-		<-ctx.Done()
+	if obstacle == nil {
+		return
+	}
+	<-ctx.Done()
+	// Under a new leader the session is lost, even if a slow client has yet to notice.
+	if after, _ := s.keeper.Cluster.Topology(); after.Term == before.Term {
 		s.setObstacle(nil)
 	}
 }
