@@ -52,6 +52,7 @@ func TestMovedState(t *testing.T) {
 			query: "SHOW work_mem", want: "5MB"},
 		"NewDefault": {meanwhile: "ALTER DATABASE DB SET TimeZone = 'Asia/Tokyo'", setup: "SELECT 1",
 			query: "SELECT current_setting('TimeZone') = 'Asia/Tokyo'", want: "f"},
+		"HiddenDefault": {schema: "ALTER DATABASE DB SET session_preload_libraries = auto_explain", query: "SELECT 1", want: "1"},
 		"SettingOfDefault": {schema: `CREATE TABLE t(a text DEFAULT set_config('app.a', '1', false) CHECK (set_config('app.b', '2', false) = '2'));
 			GRANT ALL ON t TO app`, setup: "INSERT INTO t DEFAULT VALUES",
 			query: "SELECT current_setting('app.' || 'a') || current_setting('app.' || 'b')", want: "12"},

@@ -33,7 +33,7 @@ type statement struct {
 	isFromSQL  bool // text is a PREPARE statement
 	parameters []uint32
 	columns    string
-	isStale    bool // it no longer parses, or no longer returns the columns that the client was told
+	isStale    bool // it no longer parses, or would mean something else now
 }
 
 // isolateSQL protects the rest of a transaction from the session's settings, and keeps it from waiting for a lock.
@@ -68,7 +68,7 @@ const settingsSQL = `SELECT COALESCE(s.name, custom), pg_catalog.current_setting
 		source OPERATOR(pg_catalog.=) 'session', vartype, pg_catalog.current_setting(COALESCE(s.name, custom), true) IS NULL
 	FROM pg_catalog.pg_show_all_settings() s
 	FULL JOIN pg_catalog.string_to_table($1, ',') custom ON pg_catalog.lower(s.name) OPERATOR(pg_catalog.=) custom
-	WHERE s.name IS NULL OR source OPERATOR(pg_catalog.=) 'session'
+	WHERE s.name IS NULL AND custom OPERATOR(pg_catalog.~~) '%.%' OR source OPERATOR(pg_catalog.=) 'session'
 		OR context OPERATOR(pg_catalog.=) 'user'
 			AND (custom IS NOT NULL OR source OPERATOR(pg_catalog.=) ANY ('{global,database,user,database user}'))`
 
@@ -185,7 +185,6 @@ func (s *State) readDetails(ctx context.Context, backend Backend, customSettings
 		}
 		switch one := (setting{name: row[0], value: row[1], isExplicit: row[2] == "t"}); one.name {
 		case "transaction_isolation", "transaction_read_only", "transaction_deferrable": // Each transaction begins with the defaults.
-		case "role", "session_authorization": // Read adds them.
 		case "client_encoding": // The other values are in this encoding.
 			s.settings = slices.Insert(s.settings, 0, one)
 		default:
