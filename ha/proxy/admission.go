@@ -17,7 +17,29 @@ const (
 	loginResponses = 5
 	// maxLoginTurn ends the turn of a login that has fewer round trips, a slow network or a stalled client.
 	maxLoginTurn = 100 * time.Millisecond
+	// headStart is how much earlier the sessions that wait for a former leader are reset than its idle ones.
+	headStart = 500 * time.Millisecond
 )
+
+const formerLeader = "it is no longer the leader"
+
+// leaveFormerLeader resets the sessions of b. The clients that wait for a response learn of it first, so that their logins do not queue
+// behind those of thousands of idle clients. No request reaches b meanwhile: it resets its session instead.
+func (r *router) leaveFormerLeader(b *backend) {
+	if r.route == Read || len(b.sessions) <= concurrentLogins {
+		r.resetSessions(b, formerLeader)
+		return
+	}
+	r.resetSessionsIf(b, formerLeader, func(s *session) bool {
+		s.traffic.finishing.Store(true)
+		return !s.established || s.traffic.mayBeRunning()
+	})
+	time.AfterFunc(headStart, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.resetSessionsIf(b, formerLeader, func(s *session) bool { return s.traffic.finishing.Load() })
+	})
+}
 
 // awaitAdmission waits for the turn of req, and returns the function that ends the turn. That may be called more than once.
 //

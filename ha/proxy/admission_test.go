@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,5 +61,34 @@ func TestLoginsAreAdmittedInTurn(t *testing.T) {
 			arrive(i)
 		}
 		require.Len(t, admitted, 3*concurrentLogins)
+	})
+}
+
+func TestWaitingClientsLeaveAFormerLeaderFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pg1 := ledBy(Server{Name: "pg1", Address: "pg1:5432"})
+		r := newRouter(t.Context(), Primary, Config{Log: slog.New(slog.DiscardHandler)})
+		r.setTopology(pg1)
+		var idle []*session
+		for range 2 * concurrentLogins {
+			idle = append(idle, establishSession(t, r, netip.Addr{}))
+		}
+		waiting := establishSession(t, r, netip.Addr{})
+		require.True(t, waiting.traffic.record(true, 10))
+
+		r.setTopology(Topology{Term: "2", Leader: "pg2"})
+		require.Error(t, waiting.ctx.Err())
+		require.NoError(t, idle[0].ctx.Err())
+		require.False(t, idle[1].traffic.record(true, 10), "no request may reach a former leader")
+
+		r.setTopology(pg1)
+		later := establishSession(t, r, netip.Addr{})
+		require.False(t, idle[2].traffic.record(true, 10), "the server may have been rewound")
+		<-time.After(headStart)
+		synctest.Wait()
+		for _, s := range idle {
+			require.Error(t, s.ctx.Err())
+		}
+		require.NoError(t, later.ctx.Err())
 	})
 }

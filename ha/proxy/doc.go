@@ -18,6 +18,7 @@
 // connections are held, unless a member's health check confirms after the dial that it is the primary.
 //
 // For 10 seconds after a change of the servers, the proxy admits only a few logins at a time, in the order of their arrival.
+// Among many sessions of a former leader, the idle ones are reset half a second after the others, or at their next request.
 //
 // A connection that a server turns away before the client has received anything is repeated. One whose TLS handshake
 // is in progress when the server begins to shut down fails, because the proxy can neither read nor repeat it.

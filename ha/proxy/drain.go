@@ -95,9 +95,11 @@ func (b *backend) setFinishing(finishing bool) {
 	}
 }
 
-// whyExcluded describes, for the log, why b gets no new read connections.
+// whyExcluded describes, for the log, why b gets no new connections.
 func (r *router) whyExcluded(b *backend) string {
 	switch {
+	case r.route == Primary:
+		return formerLeader
 	case !b.listed:
 		return "the cluster does not offer it for reads"
 	case b.server.Lag == math.MaxInt64:

@@ -143,7 +143,7 @@ func (r *router) reconcile() {
 	for key, b := range r.backends {
 		switch {
 		case b.primary && r.superseded(b.server):
-			r.resetSessions(b, "it is no longer the leader")
+			r.leaveFormerLeader(b)
 		case r.route == Read:
 			r.setDraining(b, !slices.Contains(qualified, b))
 		}
@@ -177,7 +177,7 @@ func (r *router) list(server Server, primary bool) *backend {
 	b := r.backendOf(server)
 	if b.primary && !primary {
 		// The topologies between the two roles were skipped, and these sessions began on a former leader.
-		r.resetSessions(b, "it is no longer the leader")
+		r.resetSessions(b, formerLeader)
 	}
 	b.server = server
 	b.listed = true
