@@ -266,8 +266,7 @@ func (g *Guard) UnresponsiveRemedy() problem.Action {
 }
 
 // DegradedRemedy is the remedy for problemcode.FenceDegraded.
-const DegradedRemedy = "provide the missing prerequisite (see /usr/share/doc/pgregent/docs/internals/arguments.md), " +
-	"and stop and start the whole member"
+const DegradedRemedy = "provide the prerequisite that the cause names, and stop and start the whole member"
 
 // logFenceMechanisms logs the active fencing mechanisms and their guarantee.
 func (g *Guard) logFenceMechanisms(st guardapi.State) {
