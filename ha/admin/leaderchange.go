@@ -66,6 +66,9 @@ func (c *Client) changeLeader(ctx context.Context, kind ops.LeaderChangeKind, o 
 		if r.result.Code == "" { // Patroni names the leader only in its text.
 			leader = firstQuoted(r.text)
 		}
+		for _, warning := range r.result.Warnings {
+			l.progress.report(Progress{Member: r.member, Message: warning, Warning: true})
+		}
 		return LeaderChange{Leader: leader, Message: r.text}, l.checkNewLeader(leader)
 	case errors.Is(class, api.ErrInProgress) && !c.config.NoFollowUp:
 		l.progress.report(Progress{Member: r.member, Message: r.text})

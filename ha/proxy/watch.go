@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/security/clustertoken"
@@ -68,6 +69,7 @@ type Watcher struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	unsaved chan struct{} // signals a change of state
+	unmoved atomic.Int64  // see SetUnmoved
 
 	mu                     sync.Mutex
 	view                   *topology.View

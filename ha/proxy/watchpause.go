@@ -30,6 +30,10 @@ func (w *Watcher) SetPaused(paused bool) { w.setReady(&w.cutovers, paused) }
 // switchover or restart.
 func (w *Watcher) SetPrepared(prepared bool) { w.setReady(&w.preparations, prepared) }
 
+// SetUnmoved says how many of the program's sessions would be closed if the primary stopped now. The leader repeats the number in its
+// response to a switchover.
+func (w *Watcher) SetUnmoved(sessions int) { w.unmoved.Store(int64(sessions)) }
+
 func (w *Watcher) setReady(a *announcements, isReady bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -42,9 +46,10 @@ func (w *Watcher) recordAnnouncements(ctx context.Context, url string, s topolog
 	acknowledge := func(id string) {
 		w.running.Go(func() { _, _ = w.checkIn(ctx, url, id) }) // After an error, the leader waits for its timeout.
 	}
-	w.cutovers.record(url, s.Cutover, acknowledge)
-	if w.preparations.record(url, s.Preparation, acknowledge) {
-		w.running.Go(func() { w.checkInWhilePreparing(ctx, url, s.Preparation) })
+	for a, id := range map[*announcements]string{&w.cutovers: s.Cutover, &w.preparations: s.Preparation} {
+		if a.record(url, id, acknowledge) {
+			w.running.Go(func() { w.checkInDuring(ctx, a, url, id) })
+		}
 	}
 }
 
@@ -73,8 +78,8 @@ func (a *announcements) acknowledgeIfReady() {
 	}
 }
 
-// checkInWhilePreparing shows the member at url that this program is alive, until its preparation has ended.
-func (w *Watcher) checkInWhilePreparing(ctx context.Context, url, id string) {
+// checkInDuring shows the member at url that this program is alive, and how far it is, until an announcement has ended.
+func (w *Watcher) checkInDuring(ctx context.Context, a *announcements, url, id string) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -82,7 +87,7 @@ func (w *Watcher) checkInWhilePreparing(ctx context.Context, url, id string) {
 		case <-time.After(topology.PrepareCheckInInterval):
 		}
 		w.mu.Lock()
-		isOver := w.preparations.byURL[url].id != id
+		isOver := a.byURL[url].id != id
 		w.mu.Unlock()
 		if isOver {
 			return

@@ -57,6 +57,14 @@ func TestCutover(t *testing.T) {
 	require.Len(t, m.proxies.Unconfirmed(1, time.Hour), 1)
 	require.NotEqual(t, "forged", m.proxies.Unconfirmed(1, time.Hour)[0].Primary)
 
+	began := time.Now()
+	pooled.SetUnmoved(3)
+	require.Eventually(t, func() bool {
+		m.proxies.RecordStop()
+		return len(m.proxies.UnmovedSince(began)) == 1
+	}, topology.CheckInInterval/2, time.Millisecond, "a proxy that never confirms its pause tells how far it is")
+	require.Empty(t, m.proxies.UnmovedSince(time.Now()))
+
 	pooled.SetPaused(true)
 	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, time.Hour)) == 0 }, time.Minute, time.Millisecond)
 	require.Len(t, m.proxies.Unconfirmed(2, time.Hour), 1, "an acknowledgment applies to one cutover")

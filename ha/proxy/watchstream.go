@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	neturl "net/url"
+	"strconv"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/wire/topology"
@@ -131,6 +132,7 @@ func (w *Watcher) checkIn(ctx context.Context, url, pausedFor string) (primary s
 	current, _ := w.Topology()
 	query := w.describeSelf(current.Primary.Name)
 	query.Set(topology.ParamPaused, pausedFor)
+	query.Set(topology.ParamUnmoved, strconv.FormatInt(w.unmoved.Load(), 10))
 	body, err := w.client.get(ctx, url, query, "application/json")
 	if err != nil {
 		return "", err

@@ -77,6 +77,7 @@ func (n *Node) pauseProxies(ctx context.Context, timeout time.Duration) {
 			break
 		}
 	}
+	n.report.proxies.RecordStop()
 	for _, p := range unpaused[:min(len(unpaused), maxLoggedProxies)] {
 		n.log.Warn("a proxy has not confirmed its pause; its open transactions may fail", "proxy", p.Name, "address", p.Address,
 			"timeout", timeout, "unconfirmed_proxies", len(unpaused))

@@ -38,9 +38,9 @@ func TestLeaderWaitsForProxies(t *testing.T) {
 					require.Equal(t, candidate, r.Preparation.Candidate)
 					switch elapsed := time.Since(began); {
 					case elapsed >= c.acknowledgesAfter:
-						proxies.CheckIn("proxy", "", stream.AnnouncementID(r.Preparation.ID))
+						proxies.CheckIn("proxy", "", stream.AnnouncementID(r.Preparation.ID), 0)
 					case elapsed < c.checksInFor:
-						proxies.CheckIn("proxy", "", "")
+						proxies.CheckIn("proxy", "", "", 0)
 					}
 					return false
 				})

@@ -37,7 +37,7 @@ const (
 	maxListedTransactions = 5
 )
 
-// impactWarnings names what an operation will end besides ordinary sessions. plan is keyed by member. A warning never stops
+// impactWarnings names what an operation will end. plan is keyed by member. A warning never stops
 // the operation, which may be the remedy for a server that cannot be inspected.
 func (p Planner) impactWarnings(ctx context.Context, c cluster.Cluster, plan map[string]interruptionKind) []string {
 	warnings := parallel.Map(c.Members, func(m cluster.Member) (texts []string) {
@@ -67,7 +67,17 @@ func (p Planner) fetchImpactWarnings(ctx context.Context, c cluster.Cluster, m c
 	return slices.Concat(
 		describeLostSlots(c, m.Name, d.Slots, how),
 		describeReplicationClients(c, m.Name, d.Receivers, how),
-		describeTransactions(m.Name, d.Transactions))
+		describeTransactions(m.Name, d.Transactions),
+		describeClients(m.Name, d.Clients, m.Name == c.Leader.Name))
+}
+
+// describeClients counts the ordinary sessions of the primary. Only a proxy can tell which of its own it can move.
+func describeClients(member string, count int, isLeader bool) []string {
+	if count == 0 || !isLeader {
+		return nil
+	}
+	return []string{fmt.Sprintf("the client sessions on %s (%d) will be closed unless a proxy moves them; "+
+		"`pgregent proxy status` counts those that it cannot move", member, count)}
 }
 
 func describeLostSlots(c cluster.Cluster, member string, slots []feature.DependentSlot, how interruptionKind) (texts []string) {
@@ -178,7 +188,7 @@ func describePendingChanges(m cluster.Member) (texts []string) {
 	return texts
 }
 
-// UpgradeImpact names what a major upgrade will end besides ordinary sessions.
+// UpgradeImpact names what a major upgrade will end.
 func (p Planner) UpgradeImpact(ctx context.Context, c cluster.Cluster) []string {
 	return p.impactWarnings(ctx, c, interruptionOfAll(c.Members, upgraded))
 }

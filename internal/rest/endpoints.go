@@ -176,6 +176,7 @@ func readEndpoints() []Endpoint {
 				"leader first waits up to 2 s for its acknowledgment, and before that for the acknowledgment of the field preparation. " +
 				"This requires a proxy token, or write access with the role operator."},
 			{topology.ParamPaused, "", "The value of cutover or preparation that the proxy acknowledges."},
+			{topology.ParamUnmoved, "", "The number of sessions that the proxy's pause has not moved."},
 		},
 		Result: topology.Snapshot{},
 		Codes: StatusCodeDescriptions{200: "What this member knows, without a request to the DCS.",

@@ -33,7 +33,7 @@ func (a *API) postFailover(x *exchange, kind ops.LeaderChangeKind) *textResponse
 	if kind == ops.Failover {
 		done = "Failed over"
 	}
-	x.setResult(api.Result{Code: api.ResultOK, Leader: leader})
+	x.setResult(api.Result{Code: api.ResultOK, Leader: leader, Warnings: x.report.Proxies.UnmovedSince(x.now)})
 	switch {
 	case err != nil:
 		return x.refuse(err)

@@ -49,7 +49,8 @@ func (a *API) getTopology(x *exchange) *textResponse {
 		return a.streamTopology(x, proxy)
 	}
 	if proxy.ID != "" {
-		x.report.Proxies.CheckIn(proxy.ID, proxy.Primary, x.query().Get(topology.ParamPaused))
+		unmoved, _ := strconv.Atoi(x.query().Get(topology.ParamUnmoved))
+		x.report.Proxies.CheckIn(proxy.ID, proxy.Primary, x.query().Get(topology.ParamPaused), unmoved)
 	}
 	return x.writeJSON(x.topologySnapshot())
 }

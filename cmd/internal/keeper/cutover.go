@@ -219,9 +219,21 @@ func (k *Keeper) pause(ctx context.Context) {
 	began, sessions := time.Now(), k.allSessions()
 	pass := k.states.NewPass()
 	var draining, holding sync.WaitGroup
+	var counting sync.Mutex
+	unmoved := len(sessions)
+	k.Cluster.SetUnmoved(unmoved)
+	drained := func(isMoved bool) {
+		defer draining.Done()
+		counting.Lock()
+		defer counting.Unlock()
+		if isMoved {
+			unmoved--
+			k.Cluster.SetUnmoved(unmoved)
+		}
+	}
 	for _, s := range sessions {
 		draining.Add(1)
-		holding.Go(func() { s.pause(ctx, pass, draining.Done) })
+		holding.Go(func() { s.pause(ctx, pass, drained) })
 	}
 	draining.Wait()
 	k.Cluster.SetPaused(true)
@@ -231,6 +243,7 @@ func (k *Keeper) pause(ctx context.Context) {
 	<-ctx.Done()
 	k.Cluster.SetPaused(false)
 	holding.Wait()
+	k.Cluster.SetUnmoved(0)
 	if len(sessions) > 0 {
 		k.Log.Info("resumed the sessions", "duration", time.Since(began).Round(time.Millisecond))
 	}
@@ -238,7 +251,7 @@ func (k *Keeper) pause(ctx context.Context) {
 
 // pause disconnects the session at the end of its transaction, and calls drained. A session that cannot be moved keeps its backend, and
 // is held until ctx is done. So it ends when the server stops, and continues if the cutover is called off.
-func (s *session) pause(ctx context.Context, pass *sessionstate.Pass, drained func()) {
+func (s *session) pause(ctx context.Context, pass *sessionstate.Pass, drained func(isMoved bool)) {
 	began, obstacle := time.Now(), error(sessionstate.Replication)
 	before, _ := s.keeper.Cluster.Topology()
 	// The server's shutdown waits for the acknowledgments of a replication client, so that must not be held.
@@ -258,7 +271,7 @@ func (s *session) pause(ctx context.Context, pass *sessionstate.Pass, drained fu
 		mayContinue = s.admitOneRequest(ctx)
 	}
 	s.setObstacle(obstacle)
-	drained()
+	drained(obstacle == nil || s.ctx.Err() != nil) // The cutover does not close a session that has ended by itself.
 	if obstacle == nil {
 		return
 	}

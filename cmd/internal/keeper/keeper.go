@@ -48,6 +48,7 @@ type Cluster interface {
 	proxy.Source
 	SetPrepared(prepared bool)
 	SetPaused(paused bool)
+	SetUnmoved(sessions int)
 }
 
 // A Dialer is the part of a proxy.Proxy that a Keeper uses.

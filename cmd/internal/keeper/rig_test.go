@@ -82,9 +82,11 @@ type cluster struct {
 	topology             proxy.Topology
 	outdated             chan struct{}
 	isPaused, isPrepared atomic.Bool
+	unmoved              atomic.Int64
 }
 
 func (c *cluster) SetPaused(paused bool)     { c.isPaused.Store(paused) }
+func (c *cluster) SetUnmoved(sessions int)   { c.unmoved.Store(int64(sessions)) }
 func (c *cluster) SetPrepared(prepared bool) { c.isPrepared.Store(prepared) }
 
 func (c *cluster) Topology() (proxy.Topology, <-chan struct{}) {

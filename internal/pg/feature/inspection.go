@@ -62,6 +62,8 @@ type Dependents struct {
 	Receivers []Session `json:"receivers,omitempty"`
 	// Transactions holds the client sessions whose transaction has been open for at least 10 seconds, oldest first.
 	Transactions []Session `json:"transactions,omitempty"`
+	// Clients is the number of client sessions, without the agent's.
+	Clients int `json:"clients,omitempty"`
 }
 
 // DependentSlot is a replication slot in Dependents.

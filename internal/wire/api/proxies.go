@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"crypto/rand"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,9 @@ import (
 type ProxyRegistry struct {
 	mu      sync.Mutex
 	streams []*ProxyStream
+
+	unmoved []string // a sentence for each proxy whose sessions the last cutover has closed
+	stopAt  time.Time
 }
 
 // Preparation asks the proxies to prepare for a cutover while the primary still serves. Its zero value asks for nothing.
@@ -33,6 +37,7 @@ type ProxyStream struct {
 	// poolSecret is sent only on this stream, so that no other caller can acknowledge its pause. It is empty without a pool.
 	poolSecret string
 	pausedFor  string // the ID of the last announcement that the proxy has acknowledged
+	unmoved    int    // the sessions that its current pause has not moved
 }
 
 // Add registers a stream of p. The caller must remove it.
@@ -49,13 +54,14 @@ func (r *ProxyRegistry) Add(p health.Proxy, hasPool bool) *ProxyStream {
 
 // CheckIn records that a registered proxy is alive, and where it points. pausedFor is the ID of the announcement that it
 // acknowledges, or empty.
-func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string) {
+func (r *ProxyRegistry) CheckIn(id, primary, pausedFor string, unmoved int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.streams {
 		if s.proxy.ID == id {
 			s.proxy.Primary = primary
 			s.checkedInAt = time.Now()
+			s.unmoved = unmoved
 		}
 		if strings.HasPrefix(pausedFor, s.poolSecret) {
 			s.pausedFor = pausedFor
@@ -74,6 +80,32 @@ func (r *ProxyRegistry) Unconfirmed(announcement int, maxSilence time.Duration) 
 		}
 	}
 	return UniqueProxies(proxies)
+}
+
+// RecordStop records that the primary is about to stop, which closes the sessions that the proxies have not moved.
+func (r *ProxyRegistry) RecordStop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unmoved, r.stopAt = nil, time.Now()
+	for _, s := range r.streams {
+		if s.unmoved > 0 {
+			r.unmoved = append(r.unmoved, fmt.Sprintf("proxy %s (%s) had not moved %d of its sessions when the primary stopped; "+
+				"its log says which were closed, and why", s.proxy.Name, s.proxy.Address, s.unmoved))
+		}
+	}
+}
+
+// UnmovedSince returns a warning for each proxy whose sessions a stop of the primary has closed since t.
+func (r *ProxyRegistry) UnmovedSince(t time.Time) []string {
+	if r == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stopAt.Before(t) {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(r.unmoved)))
 }
 
 // AnnouncementID returns the text for a Report.Cutover or Report.Preparation on this stream. It is empty if s is nil or has no pool.

@@ -17,7 +17,7 @@ type Result struct {
 	Leader    string            `json:"leader,omitempty"`    // the new leader after a switchover or failover
 	Detail    string            `json:"detail,omitempty"`    // see Refusal
 	Obstacles []problem.Problem `json:"obstacles,omitempty"` // see Refusal
-	Warnings  []string          `json:"warnings,omitempty"`  // the changes that a reload has not applied
+	Warnings  []string          `json:"warnings,omitempty"`  // the changes that a reload has not applied, or the sessions that a switchover has closed
 }
 
 // ResultOK is the code of a request that has succeeded.

@@ -45,9 +45,12 @@ const (
 //
 // It acknowledges a Snapshot.Preparation in the same way, and checks in every PrepareCheckInInterval until then. The leader waits for at
 // most PrepareTimeout, or longer in a requested switchover or restart, but not for a proxy that has been silent for PauseTimeout.
+//
+// ParamUnmoved is the number of sessions that a pause has not moved yet.
 const (
-	ParamPool   = "pool"
-	ParamPaused = "paused"
+	ParamPool    = "pool"
+	ParamPaused  = "paused"
+	ParamUnmoved = "unmoved"
 
 	PauseTimeout           = 2 * time.Second
 	PrepareTimeout         = 30 * time.Second

@@ -41,7 +41,7 @@ func TestKeptSessions(t *testing.T) {
 	b.run(t, "Unmovable", b.testUnmovable)
 }
 
-// testUnmovable checks that the proxy's status predicts which sessions a switchover closes.
+// testUnmovable checks that the proxy's status predicts which sessions a switchover closes, and that the switchover counts them.
 func (b *testbed) testUnmovable(t *testing.T) {
 	app := b.apps[0]
 	open := func(sql string) *pgx.Conn {
@@ -65,7 +65,9 @@ func (b *testbed) testUnmovable(t *testing.T) {
 	require.True(t, isSettled, "%+v", status)
 	assert.Equal(t, []int{1}, slices.Collect(maps.Values(status.Unmovable)))
 
-	b.switchover()
+	output := b.switchover()
+	assert.Contains(t, output, "will be closed unless a proxy moves them")
+	assert.Contains(t, output, "had not moved 1 of its sessions")
 	assert.NoError(t, commit(t, movable))
 	ctx, cancel := context.WithTimeout(t.Context(), initrig.Timeout)
 	defer cancel()

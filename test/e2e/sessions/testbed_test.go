@@ -119,13 +119,14 @@ func (b *testbed) standbys(leader *initrig.Member) []*initrig.Member {
 }
 
 // switchover makes the next member the leader, and waits until the cluster is healthy.
-func (b *testbed) switchover() {
+func (b *testbed) switchover() (output string) {
 	b.c.T.Helper()
 	leader := b.c.AwaitHealthy()
 	candidate := b.c.Members[(slices.Index(b.c.Members, leader)+1)%len(b.c.Members)]
-	leader.Run("switchover", "main", "--candidate", candidate.Name, "--force")
+	output = leader.Run("switchover", "main", "--candidate", candidate.Name, "--force")
 	leader.AwaitValue("SELECT pg_is_in_recovery()", "t")
 	require.Equal(b.c.T, candidate.Name, b.c.AwaitHealthy().Name)
+	return output
 }
 
 // closedSessions returns the log lines of the proxies about sessions that they could not move.

@@ -73,6 +73,7 @@ const dependentsSQL = `json_build_object(
 	'receivers', (SELECT json_agg(json_build_object('pid', pid, 'user', r.usename, 'application_name', r.application_name,
 		'client_addr', host(r.client_addr), 'backup', r.state = 'backup') ORDER BY pid)
 		FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) WHERE r.state <> 'startup' AND a.datid IS NULL),
+	'clients', (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name <> 'pgregent'),
 	'transactions', (SELECT json_agg(json_build_object('pid', pid, 'user', usename, 'database', datname,
 		'application_name', application_name, 'client_addr', host(client_addr),
 		'seconds', extract(epoch FROM now() - xact_start)::int) ORDER BY xact_start) FROM pg_stat_activity
