@@ -11,8 +11,8 @@ var (
 	// Remedy: Wait if the member has just restarted or `ttl` was lowered. Otherwise, restrict access to the REST API.
 	UnexpectedFailsafeGrant = define("unexpected_failsafe_grant", warning)
 
-	// The leader has no [read lease](docs/internals/protocol.md#r18-a-leader-that-can-be-replaced-early-needs-a-read-lease), although
-	// its standbys run. It therefore excludes an early failover.
+	// The leader's standbys run, but it has no read lease, which is their brief promise not to replace it. To prevent stale reads,
+	// it excludes an early failover, so a failover waits for the leader's lease to expire.
 	// Remedy: Follow the remedy in the message.
 	NoReadLease = define("no_read_lease", warning)
 
@@ -53,7 +53,7 @@ var (
 	// Remedy: Correct `scope`, or [complete the change](docs/tasks/repair.md#change-the-scope-of-a-member).
 	ScopeChanged = define("scope_changed", critical)
 
-	// The leader's agent stopped during a [pause](docs/internals/arguments.md#pause), and this standby still streams
+	// The leader's agent stopped during a [pause](docs/tasks/repair.md#pause-the-cluster-for-maintenance), and this standby still streams
 	// from its PostgreSQL. A failover is refused.
 	// Remedy: Start that agent, or stop its PostgreSQL.
 	UnmanagedPrimary = define("unmanaged_primary", critical)
@@ -84,8 +84,7 @@ var (
 	PostgresUnresponsive = define("postgres_unresponsive", warning)
 
 	// The server cannot start a session or load PL/pgSQL for any client, although existing sessions may work. A standby
-	// leaves the read port, and a leader
-	// [hands over or restarts](docs/internals/arguments.md#servers-that-start-no-sessions). CRITICAL on the leader.
+	// leaves the read port, and a leader hands over or restarts after 40 s. CRITICAL on the leader.
 	// Remedy: Follow the remedy, which depends on the error.
 	NewSessionsFail = defineDegrading("new_sessions_fail", warning)
 
@@ -101,7 +100,7 @@ var (
 
 	// `pg_hba.conf`, TLS, a connection limit, a lock on a system catalog or the loss of `SUPERUSER` keeps the agent
 	// from using the server. A primary keeps serving clients, without maintenance of its synchronous standbys and
-	// slots, and [hands over](docs/internals/arguments.md#servers-that-start-no-sessions) if another member admits its
+	// slots, and hands over after `primary_start_timeout` if another member admits its
 	// agent. A replica cannot be promoted.
 	// Remedy: Correct the cause. `pgregent reload` restores the files that the agent manages.
 	LoginFailed = define("login_failed", warning)
@@ -166,8 +165,7 @@ var (
 	// Remedy: Free space. Never delete files in `pg_wal`.
 	DiskFull = define("disk_full", critical)
 
-	// The state directory, the data directory, `pg_wal` or the embedded etcd's directory has
-	// [completed no write for 10 s](docs/internals/arguments.md#hung-and-slow-disks).
+	// The state directory, the data directory, `pg_wal` or the embedded etcd's directory has completed no write for 10 s.
 	// Remedy: Check the kernel log and the storage. The member recovers with the disk.
 	DiskFailed = define("disk_failed", critical)
 

@@ -50,7 +50,7 @@ func writeProblemRow(p *page, row *ast.ValueSpec) {
 	text := strings.NewReplacer("\n", " ", "](docs/", "](../").Replace(strings.TrimSpace(row.Doc.Text()))
 	meaning, remedy, _ := strings.Cut(text, " Remedy: ")
 	if problemcode.Degrades(code) {
-		meaning += " The member is [degraded](../internals/arguments.md#degraded-members)."
+		meaning += " The member is [degraded](../concepts.md#glossary)."
 	}
 	severity := health.Severity(problemcode.Severity(code))
 	if severity == health.SeverityOK {
