@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -29,6 +30,9 @@ func TestMain(m *testing.M) {
 	// Build the programs like a release.
 	_ = os.Setenv("CGO_ENABLED", "0")
 	_ = os.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -tags=grpcnotrace")
+	if newest := os.Getenv("PGREGENT_PGBACKREST"); newest != "" { // The system's may not support the version after the upgrade.
+		_ = os.Setenv("PATH", filepath.Dir(newest)+":"+os.Getenv("PATH"))
+	}
 	os.Exit(rig.WithEmbeddedEtcd(".", func() int { return postgrestest.Main(m) }))
 }
 
