@@ -317,3 +317,22 @@ func TestSlowGrantsAfterHungMemberKeyUpdate(t *testing.T) {
 		require.Zero(t, b.outage(20*time.Second))
 	})
 }
+
+// A cycle publishes its report after its write to the DCS has timed out.
+func TestLeaderUntilIsGuardsDeadline(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		leader := b.leader()
+		leader.store.Inject(faultydcs.Hang, 1, dcsclient.CallCommit)
+		for range 100 {
+			<-time.After(100 * time.Millisecond)
+			synctest.Wait()
+			r := leader.node.Report()
+			if !r.IsLeader || time.Since(r.LoopAt) >= 100*time.Millisecond {
+				continue
+			}
+			guard, err := leader.guard.State(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, guard.Deadline-b.clock.Now(), time.Until(r.LeaderUntil))
+		}
+	})
+}

@@ -186,7 +186,9 @@ func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	r.Bootstrapping = n.isBootstrapping()
 	// The lease may have been released during this cycle.
 	if _, open := n.lease.LatestEpoch(); open && v.Lease.Open && v.Lease.Verdict == policy.OwnershipHeld && v.Lease.Remaining > 0 {
-		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
+		// The cycle may have waited for the DCS or renewed the lease since v was built.
+		r.IsLeader = true
+		r.LeaderUntil = n.host.Date().Add(n.lease.View(n.host.Now()).Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
