@@ -65,7 +65,8 @@ func (t Target) IsResolved() bool { return t.Ago == 0 && t.BeforeDrop == "" }
 type Branch struct {
 	SystemID string `json:"system_id"`
 	// HistoryFiles are the history files of the branch's timelines as the cluster wrote them, oldest first. It is empty on
-	// timeline 1. The files in the archive do not count, because any server that archives there can replace them.
+	// timeline 1. The files in the archive do not count, because any server that archives there can replace them. A long
+	// history omits the older files, each of which is a prefix of the last.
 	HistoryFiles []wal.HistoryFile `json:"history_files,omitempty"`
 	// End and EndedAt say where and when the cluster left the branch, by a restore in place or a major upgrade. They are zero
 	// for the current branch.

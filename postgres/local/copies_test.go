@@ -4,6 +4,7 @@ package local
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
@@ -380,4 +381,35 @@ func testDetachCopy(t *testing.T, major string) {
 	r.must(r.copier.RemoveCopy(ctx, "c"))
 	require.NoDirExists(t, walDir+".copies")
 	require.NoDirExists(t, location+".copies")
+}
+
+// TestBranchOfManyTimelines gives a cluster the history of 1,000 promotions.
+func TestBranchOfManyTimelines(t *testing.T) {
+	const tip = 1001
+	r := newBackedUpRig(t, "15", nil)
+	r.run("CREATE TABLE t AS SELECT 1 AS n")
+	r.proc.Stop(syscall.SIGINT)
+	var history []byte
+	for timeline := wal.Timeline(2); timeline <= tip; timeline++ {
+		history = fmt.Appendf(history, "%d\t0/%X\tno recovery target specified\n", timeline-1, uint32(timeline))
+		r.must(os.WriteFile(r.dir.WALFile(timeline.HistoryFileName()), history, 0o600))
+	}
+	out, err := exec.Command(filepath.Join(r.cfg.BinDir, "pg_resetwal"), "-l", fmt.Sprintf("%08X0000000100000000", tip), r.cfg.DataDir).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	r.start(postgres.RolePrimary, r.parameters, postgres.Upstream{})
+	r.takeBackup()
+	recovery := r.flush()
+	encoded, err := json.Marshal(recovery.Branch)
+	r.must(err)
+	t.Logf("the branch takes %d bytes, and the last history file %d", len(encoded), len(history))
+	require.Less(t, len(encoded), 3*len(history))
+
+	c, err := r.create("c", feature.PurposeInspect, recovery, backup.Target{})
+	r.must(err)
+	for _, timeline := range []wal.Timeline{2, 500, tip} {
+		want, err := os.ReadFile(r.dir.WALFile(timeline.HistoryFileName()))
+		r.must(err)
+		require.Equal(t, string(want), r.queryCopy(c, "SELECT pg_read_file('pg_wal/"+timeline.HistoryFileName()+"')"))
+	}
+	r.must(r.copier.RemoveCopy(t.Context(), "c"))
 }

@@ -216,8 +216,8 @@ func (in *instance) isolateDataDir(walDir string) error {
 		err = errors.Join(err, os.Symlink(walDir, in.walDir()))
 	}
 	err = errors.Join(err, os.Mkdir(data.Join("pg_replslot"), 0o700), os.MkdirAll(data.WALFile("archive_status"), 0o700))
-	for _, file := range in.record.Recovery.Branch.HistoryFiles {
-		err = errors.Join(err, atomicfile.Write(data.WALFile(file.Timeline.HistoryFileName()), []byte(file.Content), data.FileMode()))
+	for timeline, content := range allHistoryFiles(in.record.Recovery.Branch) {
+		err = errors.Join(err, atomicfile.Write(data.WALFile(timeline.HistoryFileName()), []byte(content), data.FileMode()))
 	}
 	return errors.Join(err, datadir.WriteStandbySignal(data.Path, ""), datadir.RestrictPermissions(data.Path))
 }

@@ -20,6 +20,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
+// maxHistorySize is the size in bytes beyond which a branch omits its older history files. Each file repeats all earlier ones, so
+// their total grows with the square of the number of timelines. The last one would do, but earlier releases do not derive the others.
+const maxHistorySize = 64 << 10
+
 // CurrentBranch implements feature.Copier. It reads files, so the server need not be running. A standby's branch ends in the
 // newest timeline that it has received.
 func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
@@ -39,7 +43,8 @@ func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 	}
 	tip.Content = string(content)
 	derived := timelines.AncestorHistoryFiles(tip)
-	for _, timeline := range slices.Sorted(maps.Keys(derived)) {
+	size := 0
+	for _, timeline := range slices.Backward(slices.Sorted(maps.Keys(derived))) {
 		content, err := os.ReadFile(c.Dir.WALFile(timeline.HistoryFileName()))
 		if errors.Is(err, fs.ErrNotExist) { // A clone may have only the latest file.
 			content, err = []byte(derived[timeline]), nil
@@ -47,11 +52,28 @@ func (c *Copier) CurrentBranch(context.Context) (_ backup.Branch, err error) {
 		if err != nil {
 			return backup.Branch{}, err
 		}
+		if size += len(content); size > maxHistorySize && timeline != tip.Timeline {
+			break
+		}
 		if len(content) > 0 {
 			b.HistoryFiles = append(b.HistoryFiles, wal.HistoryFile{Timeline: timeline, Content: string(content)})
 		}
 	}
+	slices.Reverse(b.HistoryFiles)
 	return b, nil
+}
+
+// allHistoryFiles returns the contents of a branch's history files, including those that it omits.
+func allHistoryFiles(b backup.Branch) map[wal.Timeline]string {
+	if len(b.HistoryFiles) == 0 {
+		return nil
+	}
+	all := timelines.AncestorHistoryFiles(b.HistoryFiles[len(b.HistoryFiles)-1])
+	for _, file := range b.HistoryFiles {
+		all[file.Timeline] = file.Content
+	}
+	maps.DeleteFunc(all, func(_ wal.Timeline, content string) bool { return content == "" }) // Timeline 1 has no file.
+	return all
 }
 
 const (
