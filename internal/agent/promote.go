@@ -59,10 +59,10 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		t.hasPromoted = true
 		n.tasks.clearStepDown()
 		n.writeTracker.RecordWritesStarted(begun)
+		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		if err := n.slots.Block(ctx, blocked); err != nil {
 			n.log.Warn("failed to update PostgreSQL; will retry", "update", "replication slots", "error", err)
 		}
-		n.publisher.notifyCallbacks(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
 }

@@ -92,6 +92,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 			return postgres.Command{}, err
 		}
 	}
+	if err := s.slots.OpenGateForPreloadedPlugins(); err != nil {
+		return postgres.Command{}, err
+	}
 	if parameters, err = s.slots.RaiseForStoredSlots(parameters); err != nil {
 		return postgres.Command{}, err
 	}

@@ -78,6 +78,8 @@ restore_command = 'exec /bin/sh pgregent_archive.sh restore %%f ''false'''
 
 include_if_exists 'pgregent.start.conf'
 
+include_if_exists 'pgregent.decoding.conf'
+
 include_if_exists 'postgresql.sync.conf'
 `, r.port, r.cfg.DataDir, r.cfg.PGPass)
 	if string(got) != want {

@@ -5,12 +5,17 @@ package local
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"os"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres"
@@ -336,6 +341,7 @@ func TestSlotsAreBlockedAfterPromotion(t *testing.T) {
 			a.sql("INSERT INTO public.t VALUES (4711)")
 			b.waitRows(a)
 			b.must(b.features.Logical.BlockSlots(t.Context(), []string{"withdrawn"}))
+			plan.Wanted["n"] = postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding"}
 			sync() // That promotion did not happen.
 			b.must(b.features.Logical.BlockSlots(t.Context(), []string{"l", "m", "n"}))
 			a.proc.Stop(syscall.SIGINT)
@@ -346,8 +352,10 @@ func TestSlotsAreBlockedAfterPromotion(t *testing.T) {
 					t.Errorf("the leader would forget that it is blocking %s, because it observes %+v", name, observed)
 				}
 			}
-			// The consumer of n is faster than the agent. Its new slot lacks commits, so it must not be held.
-			b.sql("SELECT pg_create_logical_replication_slot('n', 'test_decoding')")
+			// The consumer of n bypasses the gate. Its new slot lacks commits, so it must not be held.
+			consumer := b.session("", map[string]string{"dynamic_library_path": "$libdir"})
+			defer pgsql.Close(consumer)
+			b.must(pgsql.Exec(t.Context(), consumer, "SELECT pg_create_logical_replication_slot('n', 'test_decoding')"))
 
 			slot := postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding", Used: true}
 			expect := func(want string) {
@@ -369,4 +377,119 @@ func TestSlotsAreBlockedAfterPromotion(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestNoConsumerPrecedesBlocking promotes a standby that must block 100 slots, while superusers try without a pause to stream from
+// them, to read them with SQL, and to create them again. The standby lacks the slot "missing", and knows nothing of "unknown".
+func TestNoConsumerPrecedesBlocking(t *testing.T) {
+	for _, major := range []string{"15", "17", "18"} {
+		t.Run(major, func(t *testing.T) {
+			b, names := standbyWithSlots(t, major, 100)
+			names = append(names, "missing", "unknown")
+			ctx, stop := context.WithCancel(t.Context())
+			var consumers sync.WaitGroup
+			defer consumers.Wait()
+			defer stop()
+			var attempts, successes atomic.Int64
+			for _, command := range []string{"START_REPLICATION SLOT s99 LOGICAL 0/0", "START_REPLICATION SLOT s50 LOGICAL 0/0",
+				"SELECT pg_logical_slot_peek_changes('s98', NULL, NULL)", "CREATE_REPLICATION_SLOT s60 LOGICAL test_decoding",
+				"CREATE_REPLICATION_SLOT missing LOGICAL pgoutput", "CREATE_REPLICATION_SLOT unknown LOGICAL pgoutput"} {
+				consumers.Go(func() {
+					for ; ctx.Err() == nil; attempts.Add(1) {
+						if b.servesConsumer(ctx, command) && successes.Add(1) <= 10 {
+							t.Errorf("the primary has served %s", command)
+						}
+					}
+				})
+			}
+			awaitAttempts := func() {
+				goal := attempts.Load() + 50
+				b.eventually("the consumers try", func() bool { return attempts.Load() > goal })
+			}
+			awaitAttempts()
+
+			began := time.Now()
+			b.must(b.features.Logical.BlockSlots(ctx, names))
+			t.Logf("the promotion is delayed by %v", time.Since(began))
+			b.must(b.Promote(ctx, "", 0))
+			b.sql("CREATE TABLE public.writable AS SELECT 1")
+			awaitAttempts()
+			began = time.Now()
+			b.must(b.features.Logical.BlockSlots(ctx, names))
+			t.Logf("blocking takes %v", time.Since(began))
+			awaitAttempts()
+
+			require.Equal(t, "102 100", b.sql("SELECT count(*) FILTER (WHERE restart_lsn IS NULL) || ' ' || "+
+				"count(*) FILTER (WHERE slot_name ~ 'held') FROM pg_replication_slots"), "placeholders and held slots")
+			b.sql("SELECT pg_drop_replication_slot('s1'), pg_copy_logical_replication_slot('pgregent_held_s1', 's1')")
+			require.True(t, b.servesConsumer(ctx, "START_REPLICATION SLOT s1 LOGICAL 0/0"))
+		})
+	}
+}
+
+// TestGateOutlastsRestart restarts a new primary before it has blocked its slots.
+func TestGateOutlastsRestart(t *testing.T) {
+	b, names := standbyWithSlots(t, "15", 1)
+	b.must(b.features.Logical.BlockSlots(t.Context(), names))
+	b.must(b.Promote(t.Context(), "", 0))
+	settings := b.logicalSettings()
+	restart := func() {
+		b.proc.Stop(syscall.SIGINT)
+		b.start(postgres.RolePrimary, settings, postgres.Upstream{})
+	}
+	restart()
+	require.False(t, b.servesConsumer(t.Context(), "START_REPLICATION SLOT s1 LOGICAL 0/0"))
+	settings.Parameters["shared_preload_libraries"] = "test_decoding"
+	restart()
+}
+
+// standbyWithSlots returns a standby whose primary has stopped, and the names of its logical slots: s1, s2 and so on.
+func standbyWithSlots(t *testing.T, major string, count int) (b *rig, names []string) {
+	a, b := logicalPair(t, major)
+	restart := func(r *rig, role postgres.Role, up postgres.Upstream) {
+		settings := r.logicalSettings()
+		settings.Parameters["max_replication_slots"] = "250"
+		r.start(role, settings, up)
+	}
+	a.proc.Stop(syscall.SIGINT)
+	restart(a, postgres.RolePrimary, postgres.Upstream{})
+	_, plan := desiredLogicalSlots(a, b)
+	failover := map[bool]string{true: ", failover => true"}[major >= "17"]
+	a.sql("SELECT pg_drop_replication_slot('l')")
+	a.sql(fmt.Sprintf("SELECT pg_create_logical_replication_slot('s' || i, 'test_decoding'%s) FROM generate_series(1, %d) i", failover, count))
+	for i := range count {
+		names = append(names, fmt.Sprint("s", i+1))
+		plan.Wanted[names[i]] = plan.Wanted["l"]
+	}
+	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+	b.waitRows(a)
+	b.proc.Stop(syscall.SIGINT)
+	b.must(b.CopySlots(t.Context(), plan, names))
+	restart(b, postgres.RoleReplica, b.behind(a))
+	plan.Wanted["missing"] = postgres.DesiredSlot{Database: "postgres", Plugin: "pgoutput"}
+	_, err := b.SyncSlots(t.Context(), plan)
+	b.must(err)
+	a.proc.Stop(syscall.SIGINT)
+	return b, names
+}
+
+// servesConsumer reports whether the server is a primary, and begins to respond to a consumer's command with a result or a stream.
+func (r *rig) servesConsumer(ctx context.Context, command string) bool {
+	conn, err := pgconn.Connect(ctx, fmt.Sprintf("host=127.0.0.1 port=%d dbname=postgres user=%s password=%s replication=database "+
+		"target_session_attrs=primary", r.port, r.cfg.Superuser.Username, r.cfg.Superuser.Password))
+	if err != nil {
+		return false
+	}
+	defer pgsql.Close(conn)
+	conn.Frontend().SendQuery(&pgproto3.Query{String: command})
+	for err = conn.Frontend().Flush(); err == nil; {
+		var message pgproto3.BackendMessage
+		switch message, err = conn.ReceiveMessage(ctx); message.(type) {
+		case *pgproto3.CopyBothResponse, *pgproto3.CommandComplete:
+			return true
+		case *pgproto3.ErrorResponse:
+			return false
+		}
+	}
+	return false
 }

@@ -43,8 +43,8 @@ func (s *Slots) SlotsToBlock(timeline wal.Timeline, wroteTimeline bool) []string
 	return names
 }
 
-// Block blocks slots. Call it before the promotion, which must not proceed if it fails, and again after it. A consumer that
-// connects before the second call has returned is disconnected, and gets the same error.
+// Block blocks slots. Call it before the promotion, which must not proceed if it fails, and again after it. The first call
+// keeps consumers out until the second has finished.
 func (s *Slots) Block(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil

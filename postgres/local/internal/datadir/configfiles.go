@@ -82,6 +82,13 @@ func (d *Dir) BaseConfigFile() string {
 	return filepath.Join(d.ConfigDir, d.ConfigBaseName+".base.conf")
 }
 
+// These entries of the data directory keep consumers from logical slots during a promotion; see package slots. postgresql.conf
+// includes the file, which is normally empty. Backups and pg_rewind skip the directory because of its prefix.
+const (
+	DecodingGateFile = "pgregent.decoding.conf"
+	DecodingGateDir  = "pgsql_tmp.pgregent-slots-are-being-blocked"
+)
+
 // SyncStandbysFileName returns the name of the included file that holds only synchronous_standby_names. A separate file
 // lets the value change without a dry run and survive restarts of the agent and the server.
 func (d *Dir) SyncStandbysFileName() string { return d.ConfigBaseName + ".sync.conf" }

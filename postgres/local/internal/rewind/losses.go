@@ -40,7 +40,7 @@ type lostFile struct {
 var transientPaths = []string{
 	"pg_wal", "pg_dynshmem", "pg_logical", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat",
 	"pg_stat_tmp", "pg_subtrans", "postmaster.pid", "postmaster.opts", "standby.signal", "current_logfiles",
-	"backup_label.old", "backup_manifest", "tablespace_map.old", startblock.File,
+	"backup_label.old", "backup_manifest", "tablespace_map.old", startblock.File, datadir.DecodingGateFile, datadir.DecodingGateDir,
 }
 
 // These queries need only the privileges that pg_rewind needs.

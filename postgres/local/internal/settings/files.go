@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/diskwait"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgconf"
@@ -22,7 +23,8 @@ import (
 type postgresqlConfInputs struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths
-	startBlock           string // path of startblock.File; empty in a dry run
+	// dataDirIncludes holds the paths of startblock.File and datadir.DecodingGateFile. It is empty in a dry run.
+	dataDirIncludes []string
 }
 
 // renderConf renders postgresql.conf.
@@ -38,8 +40,8 @@ func (m *Manager) renderConf(f postgresqlConfInputs) string {
 		b.WriteString("\n# recovery.conf\n")
 		b.WriteString(pgconf.FormatAutoConf(f.recovery))
 	}
-	if f.startBlock != "" {
-		fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", pgconf.Escape(f.startBlock))
+	for _, path := range f.dataDirIncludes {
+		fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", pgconf.Escape(path))
 	}
 	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
 	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", m.dir.SyncStandbysFileName())
@@ -136,9 +138,13 @@ func (m *Manager) ensureBaseConfig() error {
 	if err := errors.Join(m.dir.RestoreConfigFiles(), startblock.Install(m.dir.Path, m.dir.FileMode())); err != nil {
 		return err
 	}
-	// Without this file, the server would log its absence at every reload.
-	if path := m.dir.ResolveConfigPath(m.dir.SyncStandbysFileName()); !fsutil.Exists(path) {
-		if _, err := atomicfile.WriteIfChanged(path, []byte(pgconf.GeneratedHeader), m.dir.FileMode()); err != nil {
+	// Without these files, the server would log their absence at every reload.
+	for path, content := range map[string]string{m.dir.ResolveConfigPath(m.dir.SyncStandbysFileName()): pgconf.GeneratedHeader,
+		m.dir.Join(datadir.DecodingGateFile): ""} {
+		if fsutil.Exists(path) {
+			continue
+		}
+		if _, err := atomicfile.WriteIfChanged(path, []byte(content), m.dir.FileMode()); err != nil {
 			return err
 		}
 	}

@@ -131,12 +131,15 @@ func (m *Manager) installFiles(c *configureCall, p configItems) (changed bool, e
 		changed = changed || written
 		err = errors.Join(err, e)
 	}
-	f := postgresqlConfInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots), startBlock: startblock.File}
+	f := postgresqlConfInputs{parameters: m.addSlotParameters(p.parameters(), c.settings.Slots)}
 	// The command line has these too. With other values in the file, the server would report a pending restart.
 	maps.Copy(f.parameters, c.isolatingParameters(p))
 	delete(f.parameters, isolation.WithheldParameter)
-	if m.dir.ConfigDir != m.dir.Path {
-		f.startBlock = m.dir.Join(startblock.File)
+	for _, path := range []string{startblock.File, datadir.DecodingGateFile} {
+		if m.dir.ConfigDir != m.dir.Path {
+			path = m.dir.Join(path)
+		}
+		f.dataDirIncludes = append(f.dataDirIncludes, path)
 	}
 	m.recordOpenAccess(p[itemHBA], c.paths.hba)
 	if c.settings.RejectClients {

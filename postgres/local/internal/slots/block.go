@@ -2,7 +2,6 @@ package slots
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/format/slotname"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
 
@@ -28,7 +28,7 @@ func (m *Manager) BlockSlots(ctx context.Context, names []string) error {
 	for _, name := range names {
 		pending[name] = true
 	}
-	if err := m.saveSlotsToBlock(before, pending); err != nil || !m.dir.IsRunningAsPrimary() {
+	if err := m.saveSlotsToBlock(before, pending); err != nil {
 		return err
 	}
 	conn, err := m.client.ConnectLocal(ctx, pgsql.StatementTimeoutFor(ctx))
@@ -36,31 +36,51 @@ func (m *Manager) BlockSlots(ctx context.Context, names []string) error {
 		return err
 	}
 	defer pgsql.Close(conn)
+	if !m.dir.IsRunningAsPrimary() {
+		return m.closeGate(ctx, conn, names)
+	}
 	return m.blockPendingSlots(ctx, conn, false)
 }
 
-// blockPendingSlots blocks the slots in slotsToBlockFile if the server is a primary. A standby that follows a leader forgets them,
-// because its promotion has not happened.
+// blockPendingSlots blocks the slots in slotsToBlockFile if the server is a primary, and opens the gate when none is left. A standby
+// that follows a leader forgets them, because its promotion has not happened.
+//
+// After an error, all slots stay in the file. An operator who tries to unblock one before the gate opens only drops its placeholder.
 func (m *Manager) blockPendingSlots(ctx context.Context, conn *pgconn.PgConn, followsLeader bool) error {
 	before, err := m.loadSlotNames(slotsToBlockFile)
-	if err != nil || len(before) == 0 {
+	if err != nil {
 		return err
 	}
-	switch inRecovery, err := pgsql.QueryText(ctx, conn, "SELECT pg_is_in_recovery()"); {
-	case err != nil, inRecovery == "t" && !followsLeader:
-		return err
-	case inRecovery == "t":
-		return m.saveSlotsToBlock(before, nil)
+	if len(before) == 0 {
+		return m.openGate(ctx, conn)
 	}
-	var errs []error
-	pending := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(before)) {
-		if err := m.blockSlot(ctx, conn, name); err != nil {
-			pending[name] = true
-			errs = append(errs, fmt.Errorf("block slot %s: %w", name, err))
+	inRecovery, err := pgsql.QueryText(ctx, conn, "SELECT pg_is_in_recovery()")
+	if err != nil || inRecovery == "t" && !followsLeader {
+		return err
+	}
+	if inRecovery != "t" {
+		defer m.closeSession()
+		for _, name := range slices.Sorted(maps.Keys(before)) {
+			err := m.blockSlot(ctx, conn, name)
+			for isTakenByConsumer(err) {
+				err = m.blockSlot(ctx, conn, name)
+			}
+			if err != nil {
+				return fmt.Errorf("block slot %s: %w", name, err)
+			}
 		}
 	}
-	return errors.Join(append(errs, m.saveSlotsToBlock(before, pending))...)
+	if err := m.saveSlotsToBlock(before, nil); err != nil {
+		return err
+	}
+	return m.openGate(ctx, conn)
+}
+
+// isTakenByConsumer reports whether err says that a slot is in use, or that its name is. A consumer holds either for a moment
+// before the gate stops it.
+func isTakenByConsumer(err error) bool {
+	const objectInUse, duplicateObject = "55006", "42710"
+	return pgsql.SQLState(err) == objectInUse || pgsql.SQLState(err) == duplicateObject
 }
 
 func (m *Manager) saveSlotsToBlock(before, pending map[string]bool) error {
@@ -107,26 +127,33 @@ func (m *Manager) blockSlot(ctx context.Context, conn *pgconn.PgConn, name strin
 			return err
 		}
 	}
-	// Without room for the placeholder, nobody can create the logical slot either.
-	_, err = pgsql.QueryText(ctx, conn, `SELECT pg_create_physical_replication_slot($1)
-		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)
-		AND (SELECT count(*) FROM pg_replication_slots) < current_setting('max_replication_slots')::int`, name)
+	_, err = pgsql.QueryText(ctx, conn, createPlaceholderSQL, name)
 	return err
 }
+
+// createPlaceholderSQL creates the placeholder $1 if there is room. Otherwise nobody can create the logical slot either. A logical
+// slot without a position takes no room, because it is being created, and the gate may be about to fail that.
+const createPlaceholderSQL = `SELECT pg_create_physical_replication_slot($1)
+	WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND slot_type = 'physical')
+	AND (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' OR confirmed_flush_lsn IS NOT NULL)
+		< current_setting('max_replication_slots')::int`
 
 // holdSlot copies a logical slot to slotname.Held, unless that slot exists.
 //
 // It does not copy a slot that begins after the promotion. A consumer has created that one because its own was missing, and would skip
 // the commits in between if an operator unblocked it with the copy.
 func (m *Manager) holdSlot(ctx context.Context, database, name string) error {
-	conn, err := m.client.ConnectLocalWithoutFallback(ctx, database, pgsql.StatementTimeoutFor(ctx))
+	conn, err := m.sessionIn(ctx, database)
 	if err != nil {
 		return err
 	}
-	defer pgsql.Close(conn)
-	_, err = pgsql.QueryText(ctx, conn, `SELECT pg_catalog.pg_copy_logical_replication_slot($1::name, $2::name)
-		WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE slot_name = $2::name
-			OR slot_name = $1::name AND restart_lsn > pg_catalog.pg_last_wal_replay_lsn())`, name, slotname.Held(name))
+	const passGateSQL = "SELECT set_config('dynamic_library_path', " + withoutGateSQL + ", false)" // The copy loads the plugin too.
+	if _, err := pgsql.QueryText(ctx, conn, passGateSQL, m.dir.Join(datadir.DecodingGateDir)); err != nil {
+		return err
+	}
+	_, err = pgsql.QueryText(ctx, conn, `SELECT pg_copy_logical_replication_slot(slot_name, $2::name) FROM pg_replication_slots
+		WHERE slot_name = $1 AND confirmed_flush_lsn IS NOT NULL AND (restart_lsn > pg_last_wal_replay_lsn()) IS NOT TRUE
+		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2::name)`, name, slotname.Held(name))
 	return err
 }
 

@@ -44,7 +44,7 @@ type Manager struct {
 	log      *slog.Logger
 
 	idleSlots map[string]slotIdleState // slots that were inactive at the last Sync or AdvancePhysical
-	logical   databaseSession          // for the logical slots, during Sync
+	logical   databaseSession          // for the logical slots, during Sync and BlockSlots
 
 	toBlock atomic.Pointer[map[string]bool] // the contents of slotsToBlockFile, or nil before it is read
 
@@ -102,7 +102,7 @@ func (m *Manager) Sync(ctx context.Context, w postgres.DesiredSlots) (missing []
 		return nil, err
 	}
 	before = maps.Clone(v.owned)
-	defer func() { pgsql.Close(m.logical.conn); m.logical = databaseSession{} }()
+	defer m.closeSession()
 	for _, step := range steps {
 		err := cmp.Or(step.err, m.applySlotStep(ctx, conn, v, step))
 		switch {
@@ -276,7 +276,7 @@ type databaseSession struct {
 	conn     *pgconn.PgConn
 }
 
-// sessionIn returns a session that lasts until another database is needed or Sync returns. A login costs more than advancing a slot.
+// sessionIn returns a session that lasts until another database is needed or closeSession. A login costs more than advancing a slot.
 func (m *Manager) sessionIn(ctx context.Context, database string) (_ *pgconn.PgConn, err error) {
 	if s := &m.logical; s.conn == nil || s.conn.IsClosed() || s.database != database {
 		pgsql.Close(s.conn)
@@ -284,6 +284,11 @@ func (m *Manager) sessionIn(ctx context.Context, database string) (_ *pgconn.PgC
 		s.conn, err = m.client.ConnectLocalWithoutFallback(ctx, database, pgclient.WithoutStatementLog(pgsql.StatementTimeoutFor(ctx)))
 	}
 	return m.logical.conn, err
+}
+
+func (m *Manager) closeSession() {
+	pgsql.Close(m.logical.conn)
+	m.logical = databaseSession{}
 }
 
 // applyLogicalStep creates or advances a logical slot, which requires a connection to its database.
