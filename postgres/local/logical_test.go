@@ -3,6 +3,7 @@
 package local
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -125,6 +126,28 @@ func TestSyncedSlotIsDropped(t *testing.T) {
 	_, err := a.SyncSlots(t.Context(), onLeader)
 	a.must(err)
 	b.eventually("the slot is dropped", func() bool { sync(); _, ok := b.slot(); return !ok })
+}
+
+// TestStalledSlotSyncIsNotRepeated has a slot that is older than the standby, and whose consumer is idle. PostgreSQL logs each attempt
+// to synchronize it. By itself, it makes eight in the first minute, and then two in a minute.
+func TestStalledSlotSyncIsNotRepeated(t *testing.T) {
+	a, b := logicalPair(t, "17")
+	_, plan := desiredLogicalSlots(a, b)
+	b.eventually("the slot has stalled", func() bool { return b.sql("SELECT bool_or(temporary) FROM pg_replication_slots") == "t" })
+	sync := func() {
+		_, err := b.SyncSlots(t.Context(), plan)
+		b.must(err)
+	}
+	for range 60 {
+		sync()
+	}
+	log, err := os.ReadFile(b.cfg.ServerLog)
+	b.must(err)
+	attempts := bytes.Count(log, []byte("could not synchronize replication slot"))
+	t.Logf("%d attempts", attempts)
+	require.Positive(t, attempts)
+	require.Less(t, attempts, 20)
+	consume(t, a, b, sync)
 }
 
 // TestLogicalSlotCopied checks that before PostgreSQL 17 a logical slot is copied to a replica as a file and advanced

@@ -126,6 +126,9 @@ func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPl
 	if err != nil {
 		return unwanted, fmt.Errorf("query the replication slots of %s: %w", v.Leader.Name, err)
 	}
+	if v.usesNativeSync() && slices.ContainsFunc(missing, func(name string) bool { return canSynchronize(leader[name], v.existing[name]) }) {
+		m.wakeSlotSyncWorker()
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range m.readiness.markReadySlots(v, unready, leader) {
@@ -141,6 +144,15 @@ func (m *Manager) refreshReadinessAndListCopyable(ctx context.Context, v *slotPl
 		return isSynchronized && !hasStalled
 	})
 	return append(unwanted, missing...), nil
+}
+
+// canSynchronize reports whether slot synchronization would make progress with a slot that is missing or temporary here. Waking it
+// in vain floods the server's log, because every attempt logs each slot that is ahead of the leader's.
+func canSynchronize(there *leaderSlot, local *slotRow) bool {
+	if there == nil || !there.Failover {
+		return false
+	}
+	return local == nil || there.RestartLSN >= local.RestartLSN && !xidPrecedes(there.CatalogXmin, local.CatalogXmin)
 }
 
 // hasWALSegment reports whether pg_wal has the segment containing from. A replica that is newer than a slot lacks its WAL

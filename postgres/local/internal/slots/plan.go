@@ -99,13 +99,13 @@ func (v *slotPlanner) isForeign(slot *slotRow) bool {
 // usesNativeSync reports whether PostgreSQL itself synchronizes failover slots on this server.
 func (v *slotPlanner) usesNativeSync() bool { return v.inRecovery && v.Direct && v.major >= 17 }
 
-// awaitsNativeSync reports whether slot synchronization has a slot to create, advance or drop.
+// awaitsNativeSync reports whether slot synchronization has a slot to advance or drop.
 func (v *slotPlanner) awaitsNativeSync() bool {
 	if !v.usesNativeSync() {
 		return false
 	}
 	for name, desired := range v.Wanted {
-		if slot := v.existing[name]; desired.Logical() && (slot == nil || slot.Temporary || slot.Confirmed < desired.At) {
+		if slot := v.existing[name]; desired.Logical() && slot != nil && !slot.Temporary && slot.Confirmed < desired.At {
 			return true
 		}
 	}
