@@ -394,7 +394,8 @@ func TestBranchOfManyTimelines(t *testing.T) {
 		history = fmt.Appendf(history, "%d\t0/%X\tno recovery target specified\n", timeline-1, uint32(timeline))
 		r.must(os.WriteFile(r.dir.WALFile(timeline.HistoryFileName()), history, 0o600))
 	}
-	out, err := exec.Command(filepath.Join(r.cfg.BinDir, "pg_resetwal"), "-l", fmt.Sprintf("%08X0000000100000000", tip), r.cfg.DataDir).CombinedOutput()
+	firstSegment := fmt.Sprintf("%08X0000000100000000", tip)
+	out, err := exec.Command(filepath.Join(r.cfg.BinDir, "pg_resetwal"), "-l", firstSegment, r.cfg.DataDir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	r.start(postgres.RolePrimary, r.parameters, postgres.Upstream{})
 	r.takeBackup()

@@ -479,7 +479,8 @@ func standbyWithSlots(t *testing.T, major string, count int) (b *rig, names []st
 	_, plan := desiredLogicalSlots(a, b)
 	failover := map[bool]string{true: ", failover => true"}[major >= "17"]
 	a.sql("SELECT pg_drop_replication_slot('l')")
-	a.sql(fmt.Sprintf("SELECT pg_create_logical_replication_slot('s' || i, 'test_decoding'%s) FROM generate_series(1, %d) i", failover, count))
+	a.sql(fmt.Sprintf("SELECT pg_create_logical_replication_slot('s' || i, 'test_decoding'%s) FROM generate_series(1, %d) i",
+		failover, count))
 	for i := range count {
 		names = append(names, fmt.Sprint("s", i+1))
 		plan.Wanted[names[i]] = plan.Wanted["l"]
