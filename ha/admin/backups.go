@@ -185,9 +185,16 @@ func (c *Client) ExpireBackups(ctx context.Context, o ExpireBackupsOptions) ([]s
 func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progress ProgressFunc) (api.BackupJobResult, error) {
 	var result api.BackupJobResult
 	reporter := jobReporter{progress: progress, reportedAt: time.Now()}
+	readStatus := func(ctx context.Context) (backup.Status, error) {
+		status, err := c.leaderBackupStatus(ctx)
+		if isTesting := status.Running != nil && status.Running.Kind == backup.JobTest; isTesting && q.Kind == backup.JobBackup {
+			status.Running = nil // A backup does not wait for it.
+		}
+		return status, err
+	}
 	if progress != nil {
 		brief, cancel := context.WithTimeout(ctx, time.Second) // The request itself reports a leader that does not respond.
-		before, _ := c.leaderBackupStatus(brief)
+		before, _ := readStatus(brief)
 		cancel()
 		reporter.reportEarlierJob(before)
 	}
@@ -204,7 +211,7 @@ func (c *Client) runBackupJob(ctx context.Context, q api.BackupJobRequest, progr
 			}
 			return result, err
 		case <-tick:
-			if status, err := c.leaderBackupStatus(ctx); err == nil {
+			if status, err := readStatus(ctx); err == nil {
 				reporter.report(status)
 			}
 			reporter.reportWait("the leader to read the repository, for at most 5 minutes")

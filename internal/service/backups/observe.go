@@ -105,6 +105,9 @@ func (s *scheduler) observe(ctx context.Context, extent listing) {
 		s.cancelObsoleteJob()
 	}
 	s.attemptedAt, s.observeErr = time.Now(), err
+	if errors.Is(s.writeErr, backup.ErrFull) { // Archiving waits for an expiry, which must not wait for the test.
+		s.testing.abandon("the repository is full")
+	}
 
 	switch fault := s.fault(); {
 	case fault != nil:
@@ -135,10 +138,9 @@ func (s *scheduler) fault() error {
 // cancelObsoleteJob cancels a job that began before the repository was emptied. A backup would otherwise complete without its
 // first files, and replace the new list of backups with the one that it has read.
 func (s *scheduler) cancelObsoleteJob() {
-	if s.running != nil {
-		s.running.isObsolete = true
-		s.running.cancel()
-	}
+	const because = "the repository was emptied"
+	s.running.abandon(because)
+	s.testing.abandon(because)
 }
 
 // attach prepares the repository once in a term, and whenever `pgregent backup enable` has written a new manifest.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -39,16 +40,20 @@ const (
 )
 
 // scheduler observes the repository and runs the jobs for one term.
+//
+// Jobs run one at a time, except that a backup may start during a restore test, which can take longer than the backup interval. An
+// expiry waits for both, because it could remove what they read.
 type scheduler struct {
 	access
 	term      term
 	localTest testFunc
 
-	requests  chan request
-	refreshes chan refreshRequest
-	stopped   chan struct{} // closed when run has returned
-	published atomic.Pointer[backup.Status]
-	progress  atomic.Pointer[string] // of the running job
+	backupRequests chan request
+	otherRequests  chan request
+	refreshes      chan refreshRequest
+	stopped        chan struct{} // closed when run has returned
+	published      atomic.Pointer[backup.Status]
+	progress       sync.Map // the current step of each running job, by its kind
 	// listingOverdueAt is nil unless the repository is being listed.
 	listingOverdueAt atomic.Pointer[time.Time]
 
@@ -76,7 +81,8 @@ type scheduler struct {
 	archived   wal.LSN
 	archivedAt time.Time
 
-	running    *runningJob
+	running    *runningJob // a backup or an expiry, or nil
+	testing    *runningJob // a restore test, or nil
 	jobRetries map[backup.JobKind]*backoff
 	failures   []backup.Job // the last failure of each kind that has not succeeded since, oldest first
 	stored     backup.Status
@@ -109,8 +115,24 @@ type runningJob struct {
 	finished  chan outcome
 	requester chan outcome // nil for a scheduled job
 	cancel    context.CancelFunc
-	// isObsolete reports that the job was canceled because the repository was emptied, so that its failure means nothing.
-	isObsolete bool
+	// obsoleteBecause says why the job was abandoned, so that its failure means nothing. It is empty otherwise.
+	obsoleteBecause string
+}
+
+// done returns the channel for the job's outcome, or nil if j is nil.
+func (j *runningJob) done() <-chan outcome {
+	if j == nil {
+		return nil
+	}
+	return j.finished
+}
+
+// abandon cancels the job, unless j is nil.
+func (j *runningJob) abandon(because string) {
+	if j != nil {
+		j.obsoleteBecause = because
+		j.cancel()
+	}
 }
 
 // backoff spaces out the attempts after a failure. The zero value allows one at once.
@@ -128,7 +150,8 @@ func (b *backoff) isOver() bool { return !time.Now().Before(b.until) }
 
 func newScheduler(a access, t term, localTest testFunc) *scheduler {
 	s := &scheduler{access: a, term: t, localTest: localTest, startedAt: time.Now(),
-		requests: make(chan request), refreshes: make(chan refreshRequest), stopped: make(chan struct{})}
+		backupRequests: make(chan request), otherRequests: make(chan request),
+		refreshes: make(chan refreshRequest), stopped: make(chan struct{})}
 	s.forgetFailures()
 	// Until the first observation, the predecessor's status is the best there is. It is only displayed.
 	s.stored = a.Member.Report().Cluster.Backups.Status
@@ -158,8 +181,12 @@ func (s *scheduler) refresh(ctx context.Context, retry bool) {
 
 func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, error) {
 	r := request{due: job, outcome: make(chan outcome, 1)}
+	requests := s.otherRequests
+	if job.kind == backup.JobBackup {
+		requests = s.backupRequests
+	}
 	select {
-	case s.requests <- r:
+	case requests <- r:
 	case <-s.stopped:
 		return api.BackupJobResult{}, errNotPrimary
 	case <-ctx.Done():
@@ -173,7 +200,7 @@ func (s *scheduler) request(ctx context.Context, job due) (api.BackupJobResult, 
 	}
 }
 
-// run returns when ctx is done and the running job has ended.
+// run returns when ctx is done and the running jobs have ended.
 func (s *scheduler) run(ctx context.Context) {
 	defer close(s.stopped)
 	defer s.close(ctx)
@@ -188,11 +215,7 @@ func (s *scheduler) run(ctx context.Context) {
 		}
 		s.publish(ctx)
 
-		requests := s.requests
-		var finished chan outcome
-		if s.running != nil {
-			requests, finished = nil, s.running.finished
-		}
+		backupRequests, otherRequests := s.acceptedRequests()
 		select {
 		case <-ctx.Done():
 		case <-tick:
@@ -206,17 +229,34 @@ func (s *scheduler) run(ctx context.Context) {
 				s.publish(ctx)
 			}
 			close(r.done)
-		case r := <-requests:
+		case r := <-backupRequests:
 			s.startRequestedJob(ctx, r)
-		case o := <-finished:
-			s.finishJob(ctx, o)
+		case r := <-otherRequests:
+			s.startRequestedJob(ctx, r)
+		case o := <-s.running.done():
+			s.finishJob(ctx, s.running, o)
+		case o := <-s.testing.done():
+			s.finishJob(ctx, s.testing, o)
 		}
 	}
 }
 
+// acceptedRequests returns the channels of the requests whose jobs could start now, and nil for the others.
+func (s *scheduler) acceptedRequests() (backups, others <-chan request) {
+	switch {
+	case s.running != nil:
+		return nil, nil
+	case s.testing != nil:
+		return s.backupRequests, nil
+	}
+	return s.backupRequests, s.otherRequests
+}
+
 func (s *scheduler) close(ctx context.Context) {
-	if s.running != nil {
-		s.finishJob(ctx, <-s.running.finished)
+	for _, job := range []*runningJob{s.running, s.testing} {
+		if job != nil {
+			s.finishJob(ctx, job, <-job.finished)
+		}
 	}
 	if s.surveyor != nil {
 		_ = s.surveyor.repo.Close()
@@ -245,8 +285,12 @@ func (s *scheduler) whyWaiting() error {
 }
 
 func (s *scheduler) startNextJob(ctx context.Context) {
-	select {
-	case r := <-s.requests: // Frequent scheduled jobs must not starve an operator's.
+	backupRequests, otherRequests := s.acceptedRequests()
+	select { // Frequent scheduled jobs must not starve an operator's.
+	case r := <-backupRequests:
+		s.startRequestedJob(ctx, r)
+		return
+	case r := <-otherRequests:
 		s.startRequestedJob(ctx, r)
 		return
 	default:
@@ -269,6 +313,9 @@ func (s *scheduler) startNextJob(ctx context.Context) {
 	}
 	for _, job := range jobs {
 		if isDue := !job.at.After(time.Now()) && s.jobRetries[job.kind].isOver(); !isDue {
+			continue
+		}
+		if job.kind != backup.JobBackup && s.testing != nil {
 			continue
 		}
 		if job.kind != backup.JobExpiry && s.writeErr != nil {
@@ -314,21 +361,28 @@ func (s *scheduler) startJob(ctx context.Context, settings protected.Settings, n
 	ctx, cancel := context.WithTimeout(ctx, max(minJobTimeout, settings.Backups.Policy.WithDefaults().FullInterval))
 	running := &runningJob{finished: make(chan outcome, 1), requester: requester, cancel: cancel,
 		Job: backup.Job{Kind: next.kind, Member: s.Member.Report().Name, Reason: next.reason, StartedAt: time.Now()}}
-	s.running = running
+	if next.kind == backup.JobTest {
+		s.testing = running
+	} else {
+		s.running = running
+	}
 	s.hasExpiredWhileFull = next.kind == backup.JobExpiry && s.writeErr != nil
-	s.progress.Store(nil)
+	s.progress.Delete(next.kind)
 	s.Log.Info("backup job started", "job", next.kind, "reason", next.reason)
 	j := job{access: s.access, due: next, settings: settings, inventory: s.inventory, surveyor: s.surveyor, localTest: s.localTest,
-		progress: func(step string) { s.progress.Store(&step) }}
+		progress: func(step string) { s.progress.Store(next.kind, step) }}
 	go func() {
 		defer cancel()
 		running.finished <- j.run(ctx)
 	}()
 }
 
-func (s *scheduler) finishJob(ctx context.Context, o outcome) {
-	job := s.running
-	s.running = nil
+func (s *scheduler) finishJob(ctx context.Context, job *runningJob, o outcome) {
+	if job == s.testing {
+		s.testing = nil
+	} else {
+		s.running = nil
+	}
 	if job.requester != nil {
 		defer func() { job.requester <- o }()
 	}
@@ -337,8 +391,8 @@ func (s *scheduler) finishJob(ctx context.Context, o outcome) {
 		o.err = fmt.Errorf("the %s was canceled, because %w", job.Kind, context.Cause(ctx))
 		return
 	}
-	if job.isObsolete {
-		o.err = fmt.Errorf("the %s was canceled, because the repository was emptied", job.Kind)
+	if job.obsoleteBecause != "" {
+		o.err = fmt.Errorf("the %s was canceled, because %s", job.Kind, job.obsoleteBecause)
 		return
 	}
 	s.failures = slices.DeleteFunc(s.failures, func(j backup.Job) bool { return j.Kind == job.Kind })

@@ -17,9 +17,10 @@ import (
 
 func (s *scheduler) status() backup.Status {
 	status := *s.published.Load()
-	if progress := s.progress.Load(); status.Running != nil && progress != nil {
+	if status.Running != nil {
+		step, _ := s.progress.Load(status.Running.Kind)
 		status.Running = new(*status.Running)
-		status.Running.Progress = *progress
+		status.Running.Progress, _ = step.(string)
 	}
 	if at := s.listingOverdueAt.Load(); at != nil && time.Now().After(*at) && status.Fault == "" {
 		status = status.AsUnconfirmed()
@@ -120,8 +121,8 @@ func (s *scheduler) newStatus(settings protected.Backups) (status backup.Status)
 		status.Fault = faultOf(err)
 		status.RepositoryError = err.Error()
 	}
-	if s.running != nil {
-		status.Running = new(s.running.Job)
+	if job := cmp.Or(s.running, s.testing); job != nil {
+		status.Running = new(job.Job)
 	}
 	status.PostponedExpiry = s.postponedExpiry
 	if failure, ok := last(s.failures); ok {
