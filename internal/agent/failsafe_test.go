@@ -318,21 +318,22 @@ func TestSlowGrantsAfterHungMemberKeyUpdate(t *testing.T) {
 	})
 }
 
-// A cycle publishes its report after its write to the DCS has timed out.
+// A cycle publishes its report after its renewal has timed out.
 func TestLeaderUntilIsGuardsDeadline(t *testing.T) {
-	inBubble(t, nil, func(t *testing.T, b *bubble) {
+	inBubble(t, map[string]any{"ttl": 20, "loop_wait": 2, "retry_timeout": 3, "failsafe_mode": false}, func(t *testing.T, b *bubble) {
 		leader := b.leader()
-		leader.store.Inject(faultydcs.Hang, 1, dcsclient.CallCommit)
-		for range 100 {
-			<-time.After(100 * time.Millisecond)
+		leader.store.Inject(faultydcs.Hang, 0, dcsclient.CallCommit)
+		defer leader.store.Clear()
+		b.until("the leader steps down", time.Minute, func() bool {
 			synctest.Wait()
-			r := leader.node.Report()
-			if !r.IsLeader || time.Since(r.LoopAt) >= 100*time.Millisecond {
-				continue
-			}
 			guard, err := leader.guard.State(t.Context())
 			require.NoError(t, err)
+			r := leader.node.Report()
+			if !r.IsLeader || !guard.Open {
+				return true
+			}
 			require.Equal(t, guard.Deadline-b.clock.Now(), time.Until(r.LeaderUntil))
-		}
+			return false
+		})
 	})
 }

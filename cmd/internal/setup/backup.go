@@ -15,7 +15,7 @@ import (
 
 // prepareBackups checks the repository of a new cluster, and adds it to the cluster's settings. It returns the function that
 // claims the repository once the member's files exist.
-func (m *machine) prepareBackups(ctx context.Context, o InitOptions, file *configFile) (finishFunc, error) {
+func (m *machine) prepareBackups(ctx context.Context, o InitOptions, file *configFile, major int) (finishFunc, error) {
 	q := *o.Backup
 	isKeyNew := q.Key == "" && !q.NoEncryption
 	if isKeyNew {
@@ -23,7 +23,7 @@ func (m *machine) prepareBackups(ctx context.Context, o InitOptions, file *confi
 	}
 	settings, warnings, err := backups.SettingsForNewCluster(q, file.Protected)
 	if err == nil {
-		err = m.runStep(ctx, settings.Location, &checkNewRepository{})
+		err = m.runStep(ctx, settings.Location, &checkNewRepository{Major: major})
 	}
 	if err == nil && isKeyNew { // The key leaves first, so that no interruption produces a cluster that has the only copy.
 		err = o.OnNewKey(q.Key)
@@ -44,9 +44,12 @@ func (m *machine) prepareBackups(ctx context.Context, o InitOptions, file *confi
 	}, nil
 }
 
-type checkNewRepository struct{}
+type checkNewRepository struct{ Major int }
 
-func (*checkNewRepository) run(ctx context.Context, r stepEnv) error {
+func (s *checkNewRepository) run(ctx context.Context, r stepEnv) error {
+	if err := r.tool.CheckPostgreSQL(ctx, s.Major); err != nil {
+		return err
+	}
 	return backups.CheckUnused(ctx, r.repo)
 }
 
@@ -61,8 +64,9 @@ func (s *claimRepository) run(ctx context.Context, r stepEnv) error {
 }
 
 // checkRepositoryForJoin returns an error unless this machine could archive to the cluster's repository after a failover.
-func (m *machine) checkRepositoryForJoin(ctx context.Context, repo join.Repository) error {
-	err := m.runStep(ctx, backup.Location{URL: repo.URL, Options: repo.Options}, &checkSharedRepository{ReadOnly: repo.ReadOnly})
+func (m *machine) checkRepositoryForJoin(ctx context.Context, repo join.Repository, major int) error {
+	check := &checkSharedRepository{ReadOnly: repo.ReadOnly, Major: major}
+	err := m.runStep(ctx, backup.Location{URL: repo.URL, Options: repo.Options}, check)
 	if err != nil {
 		return fmt.Errorf("this machine cannot use the cluster's backup repository: %w; if the repository itself is down, "+
 			"join with --skip-backup-check", err)
@@ -70,9 +74,15 @@ func (m *machine) checkRepositoryForJoin(ctx context.Context, repo join.Reposito
 	return nil
 }
 
-type checkSharedRepository struct{ ReadOnly bool }
+type checkSharedRepository struct {
+	ReadOnly bool
+	Major    int
+}
 
 func (s *checkSharedRepository) run(ctx context.Context, r stepEnv) error {
+	if err := r.tool.CheckPostgreSQL(ctx, s.Major); err != nil {
+		return err
+	}
 	return backups.CheckShared(ctx, r.repo, r.location.URL, s.ReadOnly)
 }
 

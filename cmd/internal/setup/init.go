@@ -184,7 +184,7 @@ func (m *machine) configureFirstMember(ctx context.Context, o InitOptions) error
 	}
 	var finish finishFunc
 	if o.Backup != nil {
-		if finish, err = m.prepareBackups(ctx, o, &file); err != nil {
+		if finish, err = m.prepareBackups(ctx, o, &file, pg.Major); err != nil {
 			return err
 		}
 	}

@@ -103,7 +103,7 @@ func (m *machine) configureNewMember(ctx context.Context, o JoinOptions) error {
 		}
 	}
 	if cl.Repository != nil && !o.SkipBackupCheck {
-		if err := m.checkRepositoryForJoin(ctx, *cl.Repository); err != nil {
+		if err := m.checkRepositoryForJoin(ctx, *cl.Repository, pg.Major); err != nil {
 			return err
 		}
 	}

@@ -45,6 +45,9 @@ func (s *planRestore) run(ctx context.Context, r stepEnv) error {
 	case manifest.Current.SystemID == "" || manifest.Settings.Backups == nil:
 		return errors.New("the repository is empty, because its cluster never began to archive")
 	}
+	if err := r.tool.CheckPostgreSQL(ctx, manifest.Major); err != nil {
+		return err
+	}
 	finder := &machine{options: Options{BinDir: s.BinDir}}
 	pg, err := finder.findPostgreSQL(ctx, manifest.Major)
 	if err != nil {

@@ -51,7 +51,7 @@ type stepMessage struct {
 type stepEnv struct {
 	Env
 	location backup.Location
-	tool     backup.Tool
+	tool     *pgbackrest.Tool
 	repo     backup.Repository
 	dataDir  string
 	// tempDir is a private directory that is removed after the step.

@@ -124,11 +124,24 @@ func (t *Tool) Uninstall(context.Context) error {
 // program is an installation of pgBackRest.
 type program struct {
 	path string
-	// minor is the 45 of version 2.45.
-	minor int
+	// minor and patch are the 53 and the 1 of version 2.53.1.
+	minor, patch int
 }
 
 const oldestMinor = 45
+
+// CheckPostgreSQL returns an error that wraps [backup.ErrToolTooOld] if the installed pgBackRest is known not to support a major
+// version of PostgreSQL. Attach finds that out for every version, but only once there is a data directory.
+func (t *Tool) CheckPostgreSQL(ctx context.Context, major int) error {
+	// These are the first versions with support, according to pgBackRest's release notes.
+	first := map[int]program{16: {minor: 46}, 17: {minor: 53, patch: 1}, 18: {minor: 55}, 19: {minor: 59}}[major]
+	p, err := t.findProgram(ctx)
+	if err == nil && cmp.Or(cmp.Compare(p.minor, first.minor), cmp.Compare(p.patch, first.patch)) < 0 {
+		return fmt.Errorf("%w: PostgreSQL %d needs pgBackRest 2.%d.%d or later, but %s is version 2.%d; upgrade it", backup.ErrToolTooOld,
+			major, first.minor, first.patch, p.path, p.minor)
+	}
+	return err
+}
 
 // findProgram is called for every use of a location, because the package may be installed or upgraded at any time.
 func (t *Tool) findProgram(ctx context.Context) (program, error) {
@@ -146,13 +159,13 @@ func (t *Tool) findProgram(ctx context.Context) (program, error) {
 	if err != nil {
 		return program{}, fmt.Errorf("%s version: %w", path, err)
 	}
-	var major, minor int
-	if _, err := fmt.Sscanf(string(out), "pgBackRest %d.%d", &major, &minor); err != nil {
+	var major, minor, patch int
+	if parsed, _ := fmt.Sscanf(string(out), "pgBackRest %d.%d.%d", &major, &minor, &patch); parsed < 2 {
 		return program{}, fmt.Errorf("cannot parse the version of %s: %q", path, out)
 	}
 	if major != 2 || minor < oldestMinor {
 		return program{}, fmt.Errorf("%s is version %d.%d: pgBackRest 2.%d or a later version 2 is required", path, major, minor,
 			oldestMinor)
 	}
-	return program{path: path, minor: minor}, nil
+	return program{path: path, minor: minor, patch: patch}, nil
 }

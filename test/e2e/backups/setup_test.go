@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/backup"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 	"github.com/pgregent/pgregent/test/internal/rig"
@@ -72,6 +73,21 @@ func requireRefused(t *testing.T, m *initrig.Member, message string, args ...str
 	_, err := m.Command(slices.Concat(args, m.Options(), []string{"--no-start"})...)
 	require.ErrorContains(t, err, message)
 	require.NoDirExists(t, m.Dir)
+}
+
+// TestSetupRefusesOldBackRest uses Debian 12's pgBackRest, which predates PostgreSQL 17.
+func TestSetupRefusesOldBackRest(t *testing.T) {
+	c, systemPath := initrig.New(t), os.Getenv("PATH")
+	c.BinDir = postgrestest.BinDir(t, "17")
+	repository := filepath.Join(c.RootDir, "repository")
+	require.NoError(t, os.Mkdir(repository, 0o700))
+	t.Setenv("PATH", filepath.Dir(os.Getenv("PGREGENT_PGBACKREST"))+":"+systemPath)
+	c.Init("pg1", "--backup", repository, initrig.CommitAlone)
+
+	t.Setenv("PATH", systemPath)
+	other := c.NewMember("pg2")
+	requireRefused(t, other, backup.ErrToolTooOld.Error(), "join", c.Token)
+	requireRefused(t, other, backup.ErrToolTooOld.Error(), "init", "--backup", repository+"-new")
 }
 
 func TestRestoreLostCluster(t *testing.T) {
@@ -284,6 +300,24 @@ func TestRestoreWithDamagedBackup(t *testing.T) {
 	restored := c.Init("new1", "--restore", c.repository, "--key-file", keyFile)
 	require.Contains(t, restored.Output(), backup.ErrDamaged.Error())
 	restored.AwaitValue("SELECT sum(id) FROM (TABLE orders UNION ALL TABLE items) AS t", "4")
+}
+
+// TestBackupsDuringRestoreTest runs a restore test that never ends.
+func TestBackupsDuringRestoreTest(t *testing.T) {
+	c, _ := initWithBackups(t, "--backup-test-query", "SELECT pg_sleep(3600) IS NULL")
+	var test backup.Job
+	c.awaitBackups("the test is checking the copy", func(s backup.Status) bool {
+		if s.Running != nil {
+			test = *s.Running
+		}
+		return test.Kind == backup.JobTest && strings.Contains(test.Progress, "checking")
+	})
+	c.run("backup", "set", "--interval", "10s", "--force")
+	c.awaitBackups("the scheduled backup is taken", func(s backup.Status) bool { return len(s.Backups) > 1 })
+	require.NotContains(t, c.run("backup", "run", "--full"), "waiting for the "+string(backup.JobTest))
+	c.awaitBackups("the same test is still running", func(s backup.Status) bool {
+		return s.Running != nil && s.Running.StartedAt.Equal(test.StartedAt)
+	})
 }
 
 // TestRestoreFromRejectedBackups uses all forms of a restore while every backup fails its restore test.
