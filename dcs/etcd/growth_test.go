@@ -38,3 +38,6 @@ func TestForecast(t *testing.T) {
 		require.InDelta(t, c.want.Hours(), warnedAfter.Hours(), c.want.Hours()/50, name)
 	}
 }
+
+// AssumeGrowthSince makes the first check of s find that the database was empty at the given time.
+func (s *Store) AssumeGrowthSince(at time.Time) { s.space.growth.first.at = at }

@@ -31,6 +31,8 @@ const (
 	defaultQuota = 2 << 30
 	// revisionOverhead is etcd's own estimate of the bytes that a put takes in addition to its key and value.
 	revisionOverhead = 256
+	// noRevision counts as compacted in every etcd, so a request to compact it only tests the permission.
+	noRevision = -1
 
 	spaceCheckInterval = time.Minute
 	spaceCheckTimeout  = 10 * time.Second
@@ -174,16 +176,21 @@ func (s *Store) checkSpace() (problem.Problem, error) {
 	default:
 		return problem.Problem{}, nil
 	}
-	switch {
-	case config.ForbidCompaction:
+	if config.ForbidCompaction {
 		found.Cause += "; etcd3.forbid_compaction keeps the leader from compacting it"
-	case u.isNearQuota(u.inUse):
-		if err := s.compact(ctx); errors.Is(err, rpctypes.ErrPermissionDenied) {
-			found.Cause += "; the leader cannot compact it, because its etcd user lacks the role root"
-		} else if err != nil {
-			found.Cause += "; the leader has failed to compact it"
-			s.config.Logger.DebugContext(ctx, "etcd: failed to compact", "error", err)
-		}
+		return found, nil
+	}
+	if u.isNearQuota(u.inUse) {
+		err = s.compact(ctx)
+	} else { // The operator must know in advance if the leader will not be able to help.
+		err = s.requestCompaction(ctx, noRevision)
+	}
+	switch {
+	case errors.Is(err, rpctypes.ErrPermissionDenied):
+		found.Cause += "; the leader cannot compact it, because its etcd user lacks the role root"
+	case err != nil && !errors.Is(err, rpctypes.ErrCompacted): // by the leader of another cluster, for example
+		found.Cause += "; the leader has failed to compact it"
+		s.config.Logger.DebugContext(ctx, "etcd: failed to compact", "error", err)
 	}
 	return found, nil
 }
@@ -194,17 +201,19 @@ func (s *Store) compact(ctx context.Context) error {
 	g := &s.space.growth
 	revision := (g.first.revision + g.last.revision) / 2
 	g.first = g.last // If this frees too little, the next compaction goes further.
-	_, err := hedgedCall(ctx, s, hedged.Idempotent,
-		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.CompactResponse, error) {
-			return cl.Compact(ctx, revision)
-		})
-	if errors.Is(err, rpctypes.ErrCompacted) { // by the leader of another cluster, for example
-		return nil
-	}
+	err := s.requestCompaction(ctx, revision)
 	if err == nil {
 		s.config.Logger.InfoContext(ctx, "etcd: compacted old revisions", "revision", revision, "bytes_in_use", g.last.inUse,
 			"quota", g.last.quota)
 	}
+	return err
+}
+
+func (s *Store) requestCompaction(ctx context.Context, revision int64) error {
+	_, err := hedgedCall(ctx, s, hedged.Idempotent,
+		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.CompactResponse, error) {
+			return cl.Compact(ctx, revision)
+		})
 	return err
 }
 

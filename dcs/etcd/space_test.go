@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
@@ -76,7 +77,24 @@ func TestOnlyLeaderCompacts(t *testing.T) {
 	require.Zero(t, fillingUp(s))
 }
 
-// Current versions of etcd let only the role root compact. Any user can read the size, so the warning still appears.
+// Current versions of etcd let only the role root compact. Any user can read the size, so the first warning already says that.
+func TestForecastSaysWhetherLeaderCanCompact(t *testing.T) {
+	c, root := secured(t, smallQuota...)
+	for user, canCompact := range map[string]bool{"app": false, "root": true} {
+		s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: user, Password: user + "pw"})
+		s.AssumeGrowthSince(time.Now().Add(-4 * time.Hour))
+		putUntilFull(t, s, "lease", 2)
+		require.Eventually(t, func() bool { return fillingUp(s).Code != "" }, time.Minute, 10*time.Millisecond)
+		found := fillingUp(s)
+		require.Equal(t, !canCompact, strings.Contains(found.Cause, "role root"), found.Cause)
+		require.NotContains(t, found.Cause, "failed")
+		require.Contains(t, found.Remedy, "--auto-compaction-retention")
+	}
+	_, err := root.Get(t.Context(), "any", clientv3.WithRev(1))
+	require.NoError(t, err, "nothing was compacted")
+}
+
+// The warning stays when the leader cannot compact.
 func TestFillingUpIsReportedToRestrictedUser(t *testing.T) {
 	c, _ := secured(t, smallQuota...)
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: "app", Password: "apppw"})
