@@ -21,6 +21,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/configfile"
+	"github.com/pgregent/pgregent/internal/embedded"
 	internalrest "github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/sys/inputfile"
@@ -73,7 +74,7 @@ func serveAPI(c *config.Config, node *ha.Node, joins http.Handler, nextSigningKe
 		}
 	})
 	if c.Embedded != nil {
-		a.server.Handler = refuseRemovedMembers(*c.Embedded, a.server.Handler)
+		a.server.Handler = refuseRemovedMembers(*c.Embedded, embedded.NewRevocations(*c.Embedded).IsRevoked, a.server.Handler)
 	}
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {

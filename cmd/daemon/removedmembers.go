@@ -24,8 +24,7 @@ import (
 const streamCheckInterval = 2 * time.Second
 
 // refuseRemovedMembers refuses every request that comes with the certificate of a member that was removed from the embedded DCS.
-func refuseRemovedMembers(c embedded.Config, next http.Handler) http.Handler {
-	revocations := embedded.NewRevocations(c)
+func refuseRemovedMembers(c embedded.Config, isRevoked func(pki.Identity) bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Only its signature gets a request a promise, so its certificate does not matter: the guard sends none. The leader asks
 		// several times a second, and a lookup would delay the response whenever etcd is slow.
@@ -34,14 +33,14 @@ func refuseRemovedMembers(c embedded.Config, next http.Handler) http.Handler {
 			return
 		}
 		caller, isMember := memberIdentityOf(r)
-		if isMember && revocations.IsRevoked(caller) {
+		if isMember && isRevoked(caller) {
 			http.Error(w, embedded.RefusalOfFormerMember(c, caller), http.StatusForbidden)
 			return
 		}
 		if caller.Witness {
 			ctx, cancel := context.WithCancel(r.Context())
 			defer cancel()
-			go cancelOnRevocation(ctx, cancel, revocations, caller)
+			go cancelOnRevocation(ctx, cancel, isRevoked, caller)
 			r = r.WithContext(ctx)
 		}
 		next.ServeHTTP(w, r)
@@ -58,9 +57,9 @@ func memberIdentityOf(r *http.Request) (id pki.Identity, ok bool) {
 	return id, err == nil
 }
 
-func cancelOnRevocation(ctx context.Context, cancel context.CancelFunc, revocations *embedded.Revocations, caller pki.Identity) {
+func cancelOnRevocation(ctx context.Context, cancel context.CancelFunc, isRevoked func(pki.Identity) bool, caller pki.Identity) {
 	for osproc.Sleep(ctx, streamCheckInterval) == nil {
-		if revocations.IsRevoked(caller) {
+		if isRevoked(caller) {
 			cancel()
 		}
 	}

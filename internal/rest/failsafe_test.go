@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +35,14 @@ func TestSignatureReplacesLogin(t *testing.T) {
 	}
 	require.NoError(t, ask("nonce"))
 	require.ErrorIs(t, ask("guess"), promise.ErrUnsupported)
+
+	// Somebody who guesses passwords at the leader's address must not cost it its read lease.
+	var code int
+	for i := range loginBurst + 1 {
+		_, code, _ = NewClient(ClientOptions{Username: "admin", Password: strconv.Itoa(i)}).Post(t.Context(), srv.URL+"/reload", nil)
+	}
+	require.Equal(t, 429, code)
+	require.NoError(t, ask("nonce"))
 }
 
 // Grant and vote requests work over real HTTP with access control.
