@@ -27,7 +27,7 @@ import (
 func (r *rig) createMany(database string, n int, statement string) {
 	r.t.Helper()
 	r.must(r.client.LocalConnector(nil).Exec(r.t.Context(), database, fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format(%s, i);
-		IF i %% 200 = 0 THEN COMMIT; END IF; END LOOP; END $$`, n, pgsql.QuoteLiteral(statement))))
+		IF i %% 50 = 0 THEN COMMIT; END IF; END LOOP; END $$`, n, pgsql.QuoteLiteral(statement))))
 }
 
 // TestProbeManyDatabases checks that a request visits only some databases, and still finds those that have changed.
@@ -126,31 +126,57 @@ func TestDumpAmongManyTables(t *testing.T) {
 	})
 }
 
-// testUpgradeOfManyTables has two databases whose tables fit into the lock table only one at a time.
-func testUpgradeOfManyTables(t *testing.T, from string, target feature.UpgradeTarget) {
-	ctx := t.Context()
-	r := newRig(t, from, nil)
-	r.must(r.Initdb(ctx, nil))
-	s := r.settings()
-	maps.Copy(s.Parameters, map[string]string{"max_connections": "25", "max_locks_per_transaction": "32", "fsync": "off"})
-	r.start(postgres.RolePrimary, s, postgres.Upstream{})
-	r.createMany("template1", 4000, "CREATE TABLE public.t%s ()")
-	r.sql("CREATE DATABASE other")
-	check, err := r.CheckUpgrade(ctx, target)
-	require.NoError(t, err)
-	require.Len(t, check.Blockers, 1)
-	_, value, _ := strings.Cut(check.Blockers[0].Action.Object, "max_locks_per_transaction=")
+// smallLockTable gives a server room for about 1,000 locks.
+var smallLockTable = map[string]string{"max_connections": "25", "max_locks_per_transaction": "32", "max_worker_processes": "2",
+	"max_wal_senders": "3", "autovacuum_max_workers": "1", "fsync": "off"}
 
-	r.stopLikeGuard()
-	s.Parameters["max_locks_per_transaction"] = value
-	r.start(postgres.RolePrimary, s, postgres.Upstream{})
-	check, err = r.CheckUpgrade(ctx, target)
+// testUpgradeOfManyTables has several times more tables, sequences and views than the lock table holds. TABLES=n changes their number.
+func testUpgradeOfManyTables(t *testing.T, from string, target feature.UpgradeTarget) {
+	tables, err := strconv.Atoi(cmp.Or(os.Getenv("TABLES"), "3000"))
+	require.NoError(t, err)
+	ctx := t.Context()
+	a := newRig(t, from, nil)
+	a.must(a.Initdb(ctx, nil))
+	s := a.settings()
+	maps.Copy(s.Parameters, smallLockTable)
+	a.start(postgres.RolePrimary, s, postgres.Upstream{})
+	a.must(a.PrepareCluster(ctx))
+	a.createMany("", tables, "CREATE TABLE public.t%s (v int)")
+	a.createMany("", min(tables, 3000), "CREATE SEQUENCE public.s%1$s; CREATE VIEW public.v%1$s AS TABLE public.t%1$s")
+	a.sql("SELECT lo_from_bytea(4711, 'large')")
+	b := newRig(t, from, nil)
+	b.must(b.Clone(ctx, a.source(), nil))
+	b.start(postgres.RoleReplica, s, a.asUpstream())
+
+	began := time.Now()
+	check, err := a.CheckUpgrade(ctx, target)
 	require.NoError(t, err)
 	require.Empty(t, check.Blockers)
-	r.must(r.PrepareUpgrade(ctx, upgradeID, target))
-	r.stopLikeGuard()
-	r.commitAndStart(s)
-	require.Equal(t, []string{"0"}, r.sqlIn("other", "SELECT count(*) FROM public.t4000"))
+	require.Positive(t, check.Outage)
+	t.Logf("the dry run took %v, and predicts an outage of %v", time.Since(began), check.Outage)
+
+	a.must(a.PrepareUpgrade(ctx, upgradeID, target))
+	b.must(b.PrepareUpgrade(ctx, upgradeID, target))
+	b.waitRows(a)
+	began = time.Now()
+	a.stopLikeGuard()
+	result, err := a.UpgradePrimary(ctx, upgradeID)
+	require.NoError(t, err)
+	a.must(a.CommitUpgrade(ctx, upgradeID))
+	a.start(postgres.RolePrimary, s, postgres.Upstream{})
+	t.Logf("the outage took %v", time.Since(began))
+
+	// A standby does not start with a smaller lock table than pg_control records.
+	b.until("the shutdown checkpoint is replayed", func(st postgres.Status) bool { return st.Replayed > result.Checkpoint.LSN })
+	b.stopLikeGuard()
+	b.must(b.RelinkStandby(ctx, upgradeID, bytes.NewReader(a.upgradeStream())))
+	b.must(b.CommitUpgrade(ctx, upgradeID))
+	b.start(postgres.RoleReplica, s, a.asUpstream())
+	last := fmt.Sprint("public.t", tables)
+	a.sql("INSERT INTO " + last + " VALUES (7)")
+	b.waitRows(a)
+	require.Equal(t, "7", b.sql("TABLE "+last))
+	require.Equal(t, "32", b.sql("SHOW max_locks_per_transaction"))
 }
 
 // TestAgentDoesNotFillStatementLog checks the sessions that the agent opens regularly.

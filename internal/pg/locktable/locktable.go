@@ -27,6 +27,9 @@ func (t Size) Capacity() int { return t.PerProcess * t.Processes }
 // IsTooSmall reports whether the locks of the relations would overfill the table.
 func (t Size) IsTooSmall() bool { return t.Relations > t.Capacity() }
 
+// IsCrowded reports whether the locks of the relations would leave less than half of the table to other sessions.
+func (t Size) IsCrowded() bool { return 2*t.Relations > t.Capacity() }
+
 // RemedyCommand returns the command that adds room for the relations to the lock tables of a cluster, once it is restarted.
 func (t Size) RemedyCommand() string {
 	return fmt.Sprintf("pgregent edit-config -p max_locks_per_transaction=%d", t.PerProcess+t.Relations/t.Processes+1)

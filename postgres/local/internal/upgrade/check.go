@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/internal/pg/archivefilter"
 	"github.com/pgregent/pgregent/internal/pg/backrest"
 	"github.com/pgregent/pgregent/internal/pg/feature"
-	"github.com/pgregent/pgregent/internal/pg/locktable"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
 )
@@ -47,7 +46,6 @@ func (u *Upgrader) CheckUpgrade(ctx context.Context, target feature.UpgradeTarge
 	found.checkSpace(l, p, inv)
 	if !p.InRecovery {
 		p.Locks = inv.concurrentDumps()
-		found.checkLockTable(inv)
 	}
 	canDryRun := len(found) == 0 && fsutil.IsWritable(filepath.Dir(l.data))
 	if l.to > l.from {
@@ -122,24 +120,6 @@ func (b *blockerList) checkSpace(l layout, p oldClusterInfo, inv serverInventory
 	if free, err := fsutil.FreeSpace(filepath.Dir(l.data)); err == nil && free < need {
 		b.add(l.data, fmt.Sprintf("the upgrade needs %d MB in %s, but %d MB are free", need>>20, filepath.Dir(l.data), free>>20),
 			"free some space")
-	}
-}
-
-// checkLockTable refuses a dry run whose pg_dump would overfill the lock table of the running primary. The statements of
-// applications would then fail as well.
-func (b *blockerList) checkLockTable(inv serverInventory) {
-	var largest locktable.Size
-	var database string
-	for _, name := range inv.Databases {
-		if t := inv.lockTables[name]; t.Relations > largest.Relations {
-			largest, database = t, name
-		}
-	}
-	if largest.IsTooSmall() {
-		const name = "max_locks_per_transaction"
-		b.addAction(name, fmt.Sprintf("the dry run must lock the %d tables and sequences of database %s, but %s allows for %d locks",
-			largest.Relations, database, name, largest.Capacity()), actionkind.Run, largest.RemedyCommand(),
-			" and `pgregent restart --rolling --pending`")
 	}
 }
 

@@ -54,7 +54,7 @@ func (u *Upgrader) dryRun(ctx context.Context, real layout, p oldClusterInfo, in
 
 	old := cluster{dataDir: l.old, binDir: u.Programs.BinDir(), major: l.from}
 	code := ownerCode{}
-	psqlArgs, err := u.dumpSchema(ctx, p, inv.Databases, work, code)
+	psqlArgs, err := u.dumpSchema(ctx, s, inv, work, code)
 	if len(code) > 0 {
 		*found = append(*found, code.blockers()...)
 		return 0, nil
@@ -108,11 +108,15 @@ func (b *blockerList) checkBackRest(ctx context.Context, l layout, archiveComman
 	}
 }
 
+// dumpLockTimeout is how many milliseconds the dump of a dry run waits for a table that an application has locked.
+const dumpLockTimeout = "30000"
+
 // dumpSchema writes the schema of the running server to files in dir, in the way that pg_upgrade dumps a schema, and returns the
 // arguments with which psql restores them. It omits tablespaces, whose directories a copy would share with the server, and
 // passwords of roles. The dump must not be restored if the search of the databases has added anything to found.
-func (u *Upgrader) dumpSchema(ctx context.Context, p oldClusterInfo, databases []string, dir string,
+func (u *Upgrader) dumpSchema(ctx context.Context, s *sandbox, inv serverInventory, dir string,
 	found ownerCode) (psqlArgs []string, _ error) {
+	p := s.oldInfo
 	account := u.Client.WorkingCredentials(pgclient.Superuser)
 	host, port := u.Client.SuperuserAddress()
 	env, remove, err := u.Client.CreateToolPassFile(account, host, port)
@@ -125,7 +129,7 @@ func (u *Upgrader) dumpSchema(ctx context.Context, p oldClusterInfo, databases [
 		file := "--file=" + filepath.Join(dir, fmt.Sprintf("schema%d.sql", len(psqlArgs)))
 		psqlArgs = append(psqlArgs, file)
 		_, err := u.runTagged(ctx, programs.Invocation{Program: filepath.Join(u.Programs.BinDir(), program), Env: env, Args: append(args,
-			"--binary-upgrade", "--no-tablespaces", "--no-sync", "--no-password", "--lock-wait-timeout=30000", "--role="+p.InstallUser,
+			"--binary-upgrade", "--no-tablespaces", "--no-sync", "--no-password", "--lock-wait-timeout="+dumpLockTimeout, "--role="+p.InstallUser,
 			file, "--dbname="+server.With("application_name", program).String(),
 		)})
 		return err
@@ -133,7 +137,7 @@ func (u *Upgrader) dumpSchema(ctx context.Context, p oldClusterInfo, databases [
 	if err := dump("pg_dumpall", u.Client.ConnInfo(account, host, port, ""), "--globals-only", "--no-role-passwords"); err != nil {
 		return nil, err
 	}
-	for _, database := range databases {
+	for _, database := range inv.Databases {
 		// The search and the dump share a snapshot. Otherwise an owner could create an object between them.
 		err := u.Client.LocalConnector(nil).WithSession(ctx, database, func(conn *pgconn.PgConn) error {
 			if err := pgsql.Exec(ctx, conn, "BEGIN ISOLATION LEVEL REPEATABLE READ"); err != nil {
@@ -151,6 +155,9 @@ func (u *Upgrader) dumpSchema(ctx context.Context, p oldClusterInfo, databases [
 				psqlArgs = append(psqlArgs, `--command=\connect `+database)
 			} else {
 				args = append(args, "--create")
+			}
+			if inv.lockTables[database].IsCrowded() {
+				return s.withLockRelay(ctx, database, func(relay pgclient.ConnInfo) error { return dump("pg_dump", relay, args...) })
 			}
 			return dump("pg_dump", u.Client.ConnInfo(account, host, port, "").With("dbname", database), args...)
 		})

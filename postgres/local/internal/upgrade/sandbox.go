@@ -116,7 +116,7 @@ func (s *sandbox) serverOptions(c cluster) []string {
 	// worker of an extension. The standbys would lack its rows, and the new cluster would reuse its transaction IDs.
 	settings["max_logical_replication_workers"] = "0"
 	settings["max_worker_processes"] = "0"
-	if locks := s.oldInfo.Locks; 2*locks.Relations > locks.Capacity() { // This server has fewer processes.
+	if locks := s.oldInfo.Locks; locks.IsCrowded() { // This server has fewer processes.
 		maps.Copy(settings, locks.Enlargement(c.major))
 	}
 	if c.major >= 17 {
