@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/pg/sqldump"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgsql"
@@ -177,6 +178,53 @@ func testUpgradeOfManyTables(t *testing.T, from string, target feature.UpgradeTa
 	b.waitRows(a)
 	require.Equal(t, "7", b.sql("TABLE "+last))
 	require.Equal(t, "32", b.sql("SHOW max_locks_per_transaction"))
+}
+
+// TestLoadOfManyTables restores a database that needs ten times more locks than the lock table holds.
+func TestLoadOfManyTables(t *testing.T) {
+	tables, err := strconv.Atoi(cmp.Or(os.Getenv("TABLES"), "2200"))
+	require.NoError(t, err)
+	ctx := t.Context()
+	r := newBackedUpRig(t, "15", nil)
+	r.stopLikeGuard()
+	maps.Copy(r.parameters.Parameters, smallLockTable)
+	r.start(postgres.RolePrimary, r.parameters, postgres.Upstream{})
+	r.takeBackup()
+	r.run("CREATE ROLE alice; CREATE ROLE bob; CREATE ROLE reader", "CREATE DATABASE shop")
+	r.createMany("shop", tables/2, `CREATE TABLE public.a%1$s (id serial PRIMARY KEY, v text); ALTER TABLE public.a%1$s OWNER TO alice;
+		COMMENT ON TABLE public.a%1$s IS 'of alice'`)
+	r.sqlIn("shop", "CREATE TABLE public.parent (v int) PARTITION BY LIST (v)")
+	r.createMany("shop", tables/2, "CREATE TABLE public.p%1$s PARTITION OF public.parent FOR VALUES IN (%1$s); CREATE SEQUENCE public.s%1$s")
+	r.sqlIn("shop", `INSERT INTO public.parent VALUES (1), (2); GRANT SELECT ON public.p1 TO reader;
+		CREATE TABLE public.mixed (); CREATE TABLE public.child () INHERITS (public.mixed); ALTER TABLE public.child OWNER TO bob`)
+	const catalogSQL = `SELECT md5(string_agg(concat(relname, relowner::regrole, relacl, obj_description(oid, 'pg_class')), '' ORDER BY relname))
+		FROM pg_class WHERE relnamespace = 'public'::regnamespace`
+	want := r.sqlIn("shop", catalogSQL)
+	_, err = r.create("c", feature.PurposeInspect, r.flush(), backup.Target{})
+	r.must(err)
+	var database, partitions bytes.Buffer
+	r.must(r.copier.DumpTables(ctx, "c", "shop", nil, false, &database))
+	r.must(r.copier.DumpTables(ctx, "c", "shop", []string{"parent"}, false, &partitions))
+	load := func(script bytes.Buffer, o feature.DumpLoadOptions) error {
+		began := time.Now()
+		loaded, err := feature.Of(r.Capabilities()).Load(ctx, &script, o)
+		t.Logf("the load took %v", time.Since(began))
+		require.Empty(t, loaded.Warnings)
+		require.Equal(t, "0", r.sql("SELECT count(*) FROM pg_roles WHERE rolname LIKE 'pgregent_load%'"))
+		return err
+	}
+
+	r.run("DROP DATABASE shop", "DROP ROLE reader")
+	require.ErrorIs(t, load(database, feature.DumpLoadOptions{}), sqldump.ErrPartial, "the last statement fails")
+	require.Equal(t, "0", r.sql("SELECT count(*) FROM pg_database WHERE datname = 'shop'"))
+
+	r.run("CREATE ROLE reader")
+	r.must(load(database, feature.DumpLoadOptions{}))
+	require.Equal(t, want, r.sqlIn("shop", catalogSQL))
+
+	require.ErrorContains(t, load(partitions, feature.DumpLoadOptions{Database: "postgres"}), "max_locks_per_transaction")
+	r.must(load(partitions, feature.DumpLoadOptions{Suffix: "_old"}))
+	require.Equal(t, []string{"2"}, r.sqlIn("shop", "SELECT count(*) FROM public.parent_old"))
 }
 
 // TestAgentDoesNotFillStatementLog checks the sessions that the agent opens regularly.

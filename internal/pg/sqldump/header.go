@@ -5,7 +5,8 @@
 // expressions. Even DDL on an empty table runs it, because PostgreSQL evaluates constant expressions early. [Load] therefore
 // creates such objects in sessions of stand-ins: temporary roles with the privileges of one owner each. SET ROLE would not do,
 // because the code could reset it. A superuser then gives all objects to their owners in one transaction, which is the commit
-// point of the load. Until then, dropping the stand-ins undoes it.
+// point of the load. Until then, dropping the stand-ins undoes it. A database that is too large for one transaction is loaded in
+// batches, and dropped if one of them fails.
 package sqldump
 
 import (

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,8 +12,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/pgregent/pgregent/internal/pg/locktable"
 )
 
 // Options configures [Load].
@@ -101,11 +98,15 @@ type loader struct {
 	superusers map[string]bool     // caches isSuperuser
 	current    *session            // has the open transaction
 
+	batchSize int // the number of statements or relations in a transaction; 0 if there is no limit
+	batched   int // the statements since the last batch
+
 	settings []string
 	schemas  map[string]string // names by OID
 	existing statement         // the latest one that was skipped because its object exists
 	created  map[Name]bool     // tables and sequences
 	rows     map[Name]int64
+	owners   []statement // for the superuser, to give the objects in Header.Shared to their owners
 	final    []statement // for the superuser, in the transaction that completes the load
 	late     []statement // for the stand-ins, after that transaction
 	failed   []string    // describes the statements that only Options.AllowPartial would omit
@@ -141,7 +142,7 @@ func Load(ctx context.Context, file io.Reader, o Options) (_ Result, err error) 
 	}
 	l.superuser = &session{PgConn: l.first}
 	defer func() { l.cleanUp(ctx, err != nil && !l.isLoaded) }()
-	if err := l.checkLockTable(ctx); err != nil {
+	if err := l.planBatches(ctx); err != nil {
 		return Result{}, err
 	}
 	if err := l.dropAbandoned(ctx); err != nil {
@@ -155,28 +156,13 @@ func Load(ctx context.Context, file io.Reader, o Options) (_ Result, err error) 
 		if err != nil {
 			return Result{}, err
 		}
+		if err := l.commitFullBatch(ctx, s); err != nil {
+			return Result{}, err
+		}
 		if err := l.dispatch(ctx, s); err != nil {
 			return Result{}, fmt.Errorf("%s %s: %w", strings.ToLower(s.kind), s.Name.Name, err)
 		}
 	}
-}
-
-// checkLockTable refuses a load that would overfill the lock table, which would make the statements of applications fail too. One
-// transaction hands over all tables, with their indexes and TOAST tables.
-func (l *loader) checkLockTable(ctx context.Context) error {
-	rows, err := query(ctx, l.first, locktable.SQL)
-	var locks locktable.Size
-	if err == nil {
-		err = json.Unmarshal(rows[0][0], &locks)
-	}
-	tables := len(l.header.Tables)
-	if err != nil || tables <= locks.Capacity() {
-		return err
-	}
-	const relationsPerTable = 6
-	locks.Relations = relationsPerTable * tables
-	return fmt.Errorf("the dump has %d tables, but max_locks_per_transaction allows for %d locks; run `%s` and "+
-		"`pgregent restart --rolling --pending`, and repeat the load", tables, locks.Capacity(), locks.RemedyCommand())
 }
 
 // key returns n with line breaks replaced by spaces. pg_dump writes names that way in the "-- Name: ..." comment before each
@@ -235,7 +221,9 @@ func (l *loader) dispatch(ctx context.Context, s statement) error {
 	switch {
 	case isSuperuser && (fillsExtension || slices.Contains(routineKinds, s.kind) && !s.hasUserConstant):
 		return l.run(ctx, l.superuser, s)
-	case attachesToLiveTable && table.IsTrusted, changesOwner && l.isShared(s) && s.kind != "SEQUENCE": // That follows its table.
+	case changesOwner && l.isShared(s) && s.kind != "SEQUENCE": // That follows its table.
+		l.owners = append(l.owners, s)
+	case attachesToLiveTable && table.IsTrusted:
 		l.final = append(l.final, s)
 	case attachesToLiveTable, s.kind == "MATERIALIZED VIEW DATA" && !isSuperuser:
 		l.late = append(l.late, s)
@@ -283,7 +271,7 @@ func (l *loader) copyUnderNewName(ctx context.Context, s statement) error {
 			return err
 		}
 		if l.isShared(create) {
-			l.final = append(l.final, statement{sql: "ALTER TABLE " + name + " OWNER TO " + quote(root.Owner)})
+			l.owners = append(l.owners, statement{sql: "ALTER TABLE " + name + " OWNER TO " + quote(root.Owner)})
 		}
 	}
 	s.sql = "COPY " + name + strings.TrimPrefix(s.sql, "COPY "+table.Quoted)
@@ -450,6 +438,11 @@ func (l *loader) finish(ctx context.Context) (Result, error) {
 			result.Rows[t.Root.Schema+"."+t.Root.Name+l.Suffix] += l.rows[name]
 		}
 	}
+	if l.batchSize > 0 {
+		if err := l.reassignInBatches(ctx); err != nil {
+			return Result{}, err
+		}
+	}
 	if err := l.begin(ctx, l.superuser, ""); err != nil {
 		return Result{}, err
 	}
@@ -457,6 +450,9 @@ func (l *loader) finish(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	for _, s := range l.final {
+		if err := l.commitFullBatch(ctx, s); err != nil {
+			return Result{}, err
+		}
 		if err := l.run(ctx, l.superuser, s); err != nil {
 			return Result{}, fmt.Errorf("%s: %w", s.sql, err)
 		}

@@ -146,6 +146,12 @@ func (l *loader) reassign(ctx context.Context) error {
 			}
 		}
 	}
+	// These statements go by name, so they must run in the transaction that has locked the shared tables above.
+	for _, s := range l.owners {
+		if err := l.run(ctx, l.superuser, s); err != nil {
+			return fmt.Errorf("%s: %w", s.sql, err)
+		}
+	}
 	return nil
 }
 
