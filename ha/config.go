@@ -118,7 +118,8 @@ type Config struct {
 	// Ready, if not nil, is called once in its own goroutine after the first HA cycle.
 	Ready func()
 
-	// StopTimeout limits the graceful shutdown at the end of Run. It defaults to one minute.
+	// StopTimeout limits the graceful shutdown at the end of Run. It defaults to one minute. It excludes the time for which
+	// a leader keeps serving while proxies prepare their sessions, which is at most four minutes.
 	StopTimeout time.Duration
 	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it in containers.
 	StopOnExit bool

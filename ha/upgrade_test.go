@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -12,11 +13,13 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/admin"
 	"github.com/pgregent/pgregent/ha/hatest"
+	"github.com/pgregent/pgregent/ha/health"
 	"github.com/pgregent/pgregent/internal/agent/nodeaccess"
 	"github.com/pgregent/pgregent/internal/core/cluster"
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
+	"github.com/pgregent/pgregent/internal/wire/topology"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -55,6 +58,35 @@ func TestUpgrade(t *testing.T) {
 		})
 		c.WaitForReplicas()
 		require.NotEqual(t, leader, c.Switchover(""))
+	})
+}
+
+// A proxy with thousands of sessions can need minutes to prepare them.
+func TestUpgradeWaitsForWorkingProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{})
+		node := c.Node(c.WaitForLeader())
+		c.WaitForReplicas()
+		c.WaitFor("a dry run passes", func() bool {
+			_, err := node.Admin().Upgrade(t.Context(), admin.UpgradeOptions{To: 18, DryRun: true})
+			return err == nil
+		})
+		report := nodeaccess.Agent(node).Report
+		stream := report().Proxies.Add(health.Proxy{ID: "proxy"}, true)
+		upgraded := make(chan error, 1)
+		go func() {
+			_, err := node.Admin().Upgrade(t.Context(), admin.UpgradeOptions{To: 18})
+			upgraded <- err
+		}()
+		c.WaitFor("the preparation is announced", func() bool { return report().Preparation.ID != 0 })
+		for range 3 * time.Minute / topology.PrepareCheckInInterval {
+			report().Proxies.CheckIn("proxy", "", "")
+			<-time.After(topology.PrepareCheckInInterval)
+			require.NotZero(t, report().Preparation.ID)
+			require.True(t, report().Writable)
+		}
+		report().Proxies.CheckIn("proxy", "", stream.AnnouncementID(report().Preparation.ID))
+		require.NoError(t, <-upgraded)
 	})
 }
 

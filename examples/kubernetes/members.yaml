@@ -11,8 +11,8 @@ spec:
     metadata: {labels: {cluster-name: demo}}
     spec:
       serviceAccountName: demo
-      # A leader switches over and stops within a minute.
-      terminationGracePeriodSeconds: 90
+      # A leader switches over and stops within a minute, after at most four for proxies that keep sessions.
+      terminationGracePeriodSeconds: 330
       affinity:
         podAntiAffinity:
           # Two members on one node would be lost together, with the commits that only they have.

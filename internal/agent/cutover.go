@@ -18,8 +18,8 @@ const (
 	// preparePollInterval can be longer, because the primary serves meanwhile.
 	preparePollInterval = 20 * time.Millisecond
 	maxLoggedProxies    = 8
-	// requestedPrepareTimeout replaces topology.PrepareTimeout for a requested switchover or restart. No service manager is waiting for
-	// those, and a busy server can need more than a minute for thousands of sessions.
+	// requestedPrepareTimeout replaces topology.PrepareTimeout when an operator has asked for the interruption. The primary is
+	// healthy then, and a busy server can need more than a minute for thousands of sessions.
 	requestedPrepareTimeout = 4 * time.Minute
 )
 
@@ -49,6 +49,19 @@ func (r *report) prepareProxies(ctx context.Context, candidate string, timeout t
 	if r.preparation.ID == id { // No other preparation has replaced this one.
 		r.setPreparation(api.Preparation{})
 	}
+}
+
+// prepareProxiesForDemotion is prepareProxies for a demotion that had no preparation. In a stop of the agent, the wait does not count
+// toward Config.StopTimeout, which would otherwise expire before PostgreSQL has been asked to stop.
+func (n *Node) prepareProxiesForDemotion(ctx context.Context, candidate string) {
+	if !n.stopping {
+		n.report.prepareProxies(ctx, candidate, topology.PrepareTimeout)
+		return
+	}
+	began := n.host.Now()
+	n.stopExtension = requestedPrepareTimeout
+	n.report.prepareProxies(ctx, candidate, requestedPrepareTimeout)
+	n.stopExtension = n.host.Now() - began
 }
 
 func (r *report) setPreparation(p api.Preparation) {

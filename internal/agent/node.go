@@ -117,6 +117,7 @@ type Node struct {
 
 	stopping        bool
 	stopRequestedAt time.Duration // when the stop was requested
+	stopExtension   time.Duration // the time for the proxies; see prepareProxiesForDemotion
 	storeClosed     bool          // the node is stopping because its store was closed
 	detaching       bool          // Run is to return without stopping anything
 }
@@ -494,7 +495,7 @@ func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles 
 	if wake > 0 || busyCycles == 0 {
 		wake = max(wake, 5*time.Millisecond)
 		if n.stopping {
-			wake = min(wake, max(n.stopRequestedAt+n.cfg.StopTimeout-n.host.Now(), 0))
+			wake = min(wake, max(n.stopDeadline()-n.host.Now(), 0))
 		}
 		if !n.host.Await(ctx, wake, n.inbox.HasPending) {
 			eventCount++
@@ -503,7 +504,11 @@ func (n *Node) waitForEvent(ctx context.Context, wake time.Duration, busyCycles 
 	if eventCount += n.inbox.Drain(); eventCount != 1 {
 		n.store.ForceReadNextCycle()
 	}
-	return !n.stopping || n.host.Now() < n.stopRequestedAt+n.cfg.StopTimeout
+	return !n.stopping || n.host.Now() < n.stopDeadline()
+}
+
+func (n *Node) stopDeadline() time.Duration {
+	return n.stopRequestedAt + n.cfg.StopTimeout + n.stopExtension
 }
 
 // exitReason describes why Run returns.

@@ -149,7 +149,7 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 	n.tracer.StartPhase(api.StepCheckpoint)
 	began := n.host.Now()
 	if !d.prepared && d.unhealthyReason == "" && d.target != cluster.RemotePrimary {
-		n.report.prepareProxies(ctx, d.target, topology.PrepareTimeout)
+		n.prepareProxiesForDemotion(ctx, d.target)
 	}
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
 	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.

@@ -62,7 +62,13 @@ func (n *Node) beginUpgradePrimary(ctx context.Context) error {
 // that pg_upgrade starts. It need not, because no client or standby can connect to them.
 func (n *Node) upgradePrimary(ctx context.Context, u cluster.Upgrade, epoch uint64) error {
 	n.tracer.StartPhase(api.StepBeforeStop)
-	n.report.prepareProxies(ctx, "", topology.PrepareTimeout)
+	began := n.host.Now()
+	n.report.prepareProxies(ctx, "", requestedPrepareTimeout)
+	if n.host.Now()-began > policy.PreparationValidity { // The shutdown checkpoint would be long again.
+		if err := sched.RunWithTimeout(ctx, n.host, fencing.FastShutdownTimeout, n.postgres.Checkpoint); err != nil {
+			n.log.Warn("checkpoint before upgrade failed", "error", err)
+		}
+	}
 	n.scripts.runBeforeStop(ctx, fencing.FastShutdownTimeout)
 	stopRefreshing := n.keepClientsPaused(ctx)
 	defer stopRefreshing()
