@@ -214,8 +214,10 @@ func newTopologySnapshot(r *Report, now time.Time) topology.Snapshot {
 func ownTopologyRole(r *Report, now time.Time) topology.Role {
 	checks := evaluateHealthCheckRoles(r, nil, now)
 	holdsLease := r.Lease.State == lease.StateHeld && r.Lease.Holder == r.Name
+	// A leader whose agent is stopping serves until the proxies are prepared, which can take longer than they hold a client.
+	isServing := r.State == cluster.StateRunning || r.State == cluster.StateStopping && r.Preparation.ID != 0
 	switch {
-	case r.State != cluster.StateRunning:
+	case !isServing:
 		return topology.RoleNone
 	case checks.primary && !r.RejectsClients:
 		return topology.RolePrimary

@@ -60,3 +60,11 @@ func TestStandbyReportsThatItIsImpaired(t *testing.T) {
 		require.Equal(t, c.want, self.Impaired, name)
 	}
 }
+
+func TestStoppingLeaderIsPrimaryWhileProxiesPrepare(t *testing.T) {
+	r := primaryNode().Report()
+	r.State = cluster.StateStopping
+	require.Equal(t, topology.RoleNone, ownTopologyRole(r, time.Now()))
+	r.Preparation.ID = 1
+	require.Equal(t, topology.RolePrimary, ownTopologyRole(r, time.Now()))
+}
