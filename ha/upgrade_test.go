@@ -80,12 +80,12 @@ func TestUpgradeWaitsForWorkingProxy(t *testing.T) {
 		}()
 		c.WaitFor("the preparation is announced", func() bool { return report().Preparation.ID != 0 })
 		for range 3 * time.Minute / topology.PrepareCheckInInterval {
-			report().Proxies.CheckIn("proxy", "", "")
+			report().Proxies.CheckIn("proxy", "", "", 0)
 			<-time.After(topology.PrepareCheckInInterval)
 			require.NotZero(t, report().Preparation.ID)
 			require.True(t, report().Writable)
 		}
-		report().Proxies.CheckIn("proxy", "", stream.AnnouncementID(report().Preparation.ID))
+		report().Proxies.CheckIn("proxy", "", stream.AnnouncementID(report().Preparation.ID), 0)
 		require.NoError(t, <-upgraded)
 	})
 }
