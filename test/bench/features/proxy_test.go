@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
+	"slices"
 	"sync"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -61,18 +62,11 @@ func (c *cluster) throughProxy(keep, timesStatus bool) sample {
 func (c *cluster) useSessions(port int, sslMode string, whileOpen func()) sample {
 	user := c.f.newName("app")
 	c.Exec("CREATE USER " + user + " PASSWORD 'secret'")
-	c.leader.AwaitValue("SELECT count(*) FROM pg_stat_activity WHERE usename LIKE 'app%'", "0")
 	config, err := pgconn.ParseConfig(fmt.Sprintf("host=127.0.0.1 port=%d dbname=postgres user=%s password=secret sslmode=%s sslrootcert=%s",
 		port, user, sslMode, c.leader.PKIFile("ca.crt")))
 	require.NoError(c.T, err)
 	conns := make([]*pgconn.PgConn, c.f.sessions)
-	defer func() {
-		for _, conn := range conns {
-			if conn != nil {
-				_ = conn.Close(c.T.Context())
-			}
-		}
-	}()
+	defer c.closeSessions(conns)
 	s := c.f.call(func(ctx context.Context) error {
 		query := func(i int) error { return conns[i].Exec(ctx, "SELECT repeat('x', 1000)").Close() }
 		err := forEachSession(len(conns), func(i int) (err error) {
@@ -90,6 +84,21 @@ func (c *cluster) useSessions(port int, sslMode string, whileOpen func()) sample
 		whileOpen()
 	}
 	return s
+}
+
+// closeSessions closes the sessions in batches, and waits until their backends have exited. These members lack CAP_SYS_NICE, so
+// thousands of exits at once would keep them from renewing the lease.
+func (c *cluster) closeSessions(conns []*pgconn.PgConn) {
+	remaining := len(conns)
+	for batch := range slices.Chunk(conns, 200) {
+		for _, conn := range batch {
+			if conn != nil {
+				_ = conn.Close(c.T.Context())
+			}
+		}
+		remaining -= len(batch)
+		c.leader.AwaitValue(fmt.Sprintf("SELECT count(*) <= %d FROM pg_stat_activity WHERE usename LIKE 'app%%'", remaining), "t")
+	}
 }
 
 // forEachSession calls do with each index below count, a few at a time.
