@@ -302,7 +302,7 @@ func TestRestoreWithDamagedBackup(t *testing.T) {
 	restored.AwaitValue("SELECT sum(id) FROM (TABLE orders UNION ALL TABLE items) AS t", "4")
 }
 
-// TestBackupsDuringRestoreTest runs a restore test that never ends.
+// TestBackupsDuringRestoreTest checks that backups do not wait for a restore test, here one whose query never returns.
 func TestBackupsDuringRestoreTest(t *testing.T) {
 	c, _ := initWithBackups(t, "--backup-test-query", "SELECT pg_sleep(3600) IS NULL")
 	var test backup.Job

@@ -21,7 +21,7 @@ import (
 )
 
 // maxHistorySize is the size in bytes beyond which a branch omits its older history files. Each file repeats all earlier ones, so
-// their total grows with the square of the number of timelines. The last one would do, but earlier releases do not derive the others.
+// their total grows with the square of the number of timelines. A short history keeps all files, because earlier releases need them.
 const maxHistorySize = 64 << 10
 
 // CurrentBranch implements feature.Copier. It reads files, so the server need not be running. A standby's branch ends in the
