@@ -178,10 +178,12 @@ func TestPrivilegedAddressesAfterALapse(t *testing.T) {
 func TestPrivilegedAddressesOnShutdown(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
 	startPrimary(t, g, 1)
+	guard := state(t, g).PID
 	require.NoError(t, g.Stop(ctx(t), guardapi.ModeKill))
 	require.NoError(t, g.Shutdown(ctx(t)))
 	require.Len(t, present(t, virtualAddresses()), 2, "the agent is still running")
 	require.NoError(t, g.Close())
+	require.Eventually(t, func() bool { return !fence.Alive(guard) }, time.Minute, time.Millisecond)
 	requireRemoved(t, time.Second, "guard and agent have exited")
 }
 

@@ -88,14 +88,14 @@ func connectOrSpawnGuard(t testing.TB, dir string) *guardclient.Guard {
 	t.Helper()
 	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 	require.NoError(t, err)
-	t.Cleanup(func() {
-		c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		_ = g.Stop(c, guardapi.ModeKill)
-		_ = g.Shutdown(c)
-		_ = g.Close()
-	})
+	t.Cleanup(func() { end(g) })
 	return g
+}
+
+// awaitStandbySignal waits until standby.signal is written for the last primary. Until then, the guard starts no other server.
+func awaitStandbySignal(t *testing.T, g *guardclient.Guard) {
+	t.Helper()
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
 }
 
 func ctx(t testing.TB) context.Context {
@@ -176,6 +176,7 @@ func TestEpochRules(t *testing.T) {
 
 	require.NoError(t, g.OpenEpoch(ctx(t), guardapi.Term{Epoch: 2, Deadline: now() - time.Second, HeadStart: 0}))
 	primary.Epoch = 2
+	awaitStandbySignal(t, g)
 	_, err = g.Start(ctx(t), primary)
 	require.ErrorIs(t, err, guardapi.ErrNoEpoch, "the epoch's deadline has passed")
 	_, err = g.Start(ctx(t), sleeper())

@@ -253,6 +253,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 	require.Less(t, last(), began+lease.FenceBound)
 	require.Zero(t, running(d.data))
 
+	awaitStandbySignal(t, g)
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	d.connect("tcp")
@@ -312,7 +313,7 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	found, ok := fence.FindPostmaster(d.data)
 	require.True(t, ok)
 	require.Equal(t, pid, found, "postmaster.pid contains PID 1")
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+	awaitStandbySignal(t, g)
 	kill(t, pid, syscall.SIGSTOP)
 	kill(t, s.PID, syscall.SIGSTOP) // the kernel kills it after the deadline, and PostgreSQL with it
 	at := last()

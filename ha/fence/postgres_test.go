@@ -144,12 +144,17 @@ func openFor(t testing.TB, data string, o fence.Options, d time.Duration) (g *gu
 	return g, dir, deadline
 }
 
+// end stops a guard and waits for its exit, until which it could remove the addresses of the next test.
 func end(g *guardclient.Guard) {
 	c, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
+	s, _ := g.State(c)
 	_ = g.Stop(c, guardapi.ModeKill)
-	_ = g.Shutdown(c)
+	err := g.Shutdown(c)
 	_ = g.Close()
+	for err == nil && fence.Alive(s.PID) && c.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
 }
 
 // running counts the live server processes of a data directory.
@@ -223,7 +228,7 @@ func TestStandbySignalAtRest(t *testing.T) {
 	require.NoError(t, err)
 	conn := d.connect("tcp")
 	require.Equal(t, "f", value(t, conn, "select pg_is_in_recovery()::text")[:1])
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+	awaitStandbySignal(t, g)
 	require.FileExists(t, d.signal())
 	_, err = conn.Exec(ctx(t), "create table after_the_file(x int)")
 	require.NoError(t, err, "the file does not affect the running server")
@@ -269,7 +274,7 @@ func TestStandbySignalAfterPromotion(t *testing.T) {
 	conn := d.connect("tcp")
 	require.NoError(t, g.AllowPromote(ctx(t), 1))
 	require.Equal(t, "true", value(t, conn, "select pg_promote()::text"))
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+	awaitStandbySignal(t, g)
 	require.FileExists(t, d.signal())
 	require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
 }
@@ -375,7 +380,7 @@ func TestInterruptedStart(t *testing.T) {
 			require.NoError(t, err)
 			_, err = d.connect("tcp").Exec(ctx(t), "create table guarded()")
 			require.NoError(t, err)
-			require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+			awaitStandbySignal(t, g)
 			block, err := os.ReadFile(filepath.Join(d.data, startblock.File))
 			require.NoError(t, err)
 			require.Empty(t, block)
@@ -439,7 +444,7 @@ func TestShutdownProof(t *testing.T) {
 	second := d.connect("tcp")
 	_, err = second.Exec(ctx(t), "select pg_switch_wal()")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+	awaitStandbySignal(t, g)
 	proof, err := g.CloseEpochGracefully(ctx(t), 1)
 	proved := dcs.Boottime().Now()
 	require.NoError(t, err)
@@ -546,7 +551,7 @@ func TestPrivilegedStaleLockFile(t *testing.T) {
 		require.NoError(t, err)
 		conn := d.connect("tcp")
 		require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
-		require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, time.Minute, 2*time.Millisecond)
+		awaitStandbySignal(t, g)
 		kill(t, pid, syscall.SIGKILL)
 		await(t, g, guardapi.EventEmpty)
 	}

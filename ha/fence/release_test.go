@@ -57,6 +57,7 @@ func TestReleaseAfterAgentLoss(t *testing.T) {
 	require.False(t, s.Open || s.Postmaster.Running || s.Orphans > 0, "%+v", s)
 	require.Equal(t, []string{"1", "empty", s.Nonce, "secret"}, words[:4])
 
+	awaitStandbySignal(t, g)
 	pid, err := g.Start(ctx(t), sleeper())
 	require.NoError(t, err, "the release program does not count as a server process")
 	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
