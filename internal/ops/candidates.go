@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/policy"
 	"github.com/pgregent/pgregent/internal/problemcode"
 	"github.com/pgregent/pgregent/internal/wire/api"
+	"github.com/pgregent/pgregent/postgres/wal"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -33,6 +34,9 @@ func evaluateCandidates(c cluster.Cluster, f cluster.Failover, statuses []api.Po
 			continue
 		}
 		p := a.PolicyPeer(m)
+		if p.History.Tip < p.End.Timeline { // A crashed standby's history can lack its last timeline, which would look diverged.
+			p.History = wal.History{}
+		}
 		p.Connected = a.Status.ReplicationState == cluster.ReplicationStreaming
 		if responds {
 			p.Connected = slices.Contains(leader.Status.Streams, a.Member)
