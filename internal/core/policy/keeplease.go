@@ -158,6 +158,13 @@ func addFailsafeGrantRequest(v View, c Config, d Decision) Decision {
 		d.Detail += "; failsafe grants are suspended while a member runs Patroni"
 		return d
 	}
+	if hasFailedWithoutDCS(v, c) {
+		d.PollPeers = d.PollPeers || !PeersPolledRecently(v)
+		if other := memberThatReachesDCS(v, c); other != "" {
+			d.Detail += "; letting the lease expire, because PostgreSQL does not run here and " + other + " reaches the DCS"
+			return d
+		}
+	}
 	pause := v.Lease.RenewEvery / 2
 	if !f.Extended {
 		pause = min(pause, grantRetryInterval)

@@ -64,3 +64,29 @@ func mayRecoverOnGrants(v View, c Config) bool {
 	canStart := v.Server.isStoppedWithData() && !isDamaged && mayContinueTimeline(v)
 	return hasCrashed(v) && hasGrants && isManaged && canStart
 }
+
+// hasFailedWithoutDCS reports whether a leader that cannot reach the DCS has a server that is down and will not recover soon. With
+// the DCS, it would release the lease. Without it, grants would keep the other members from replacing it for ever.
+func hasFailedWithoutDCS(v View, c Config) bool {
+	s := v.Server
+	if v.Store.IsReachable() || s.Responsive || s.DownFor == 0 {
+		return false
+	}
+	isStarting := s.Process != ProcessNone || v.Task.Kind != TaskNone
+	cannotStart := !isStarting && !mayRecoverOnGrants(v, c)
+	isHopeless := cannotStart || v.Self.StepDown.Applies() || s.HasNoData() || s.Data == DataInvalid
+	// A server that rejects the agent's login may be serving applications.
+	isOverdue := s.DownFor > max(primaryStartTimeout(v, c), unresponsiveTimeout) && !s.LockedOut.Applies()
+	return isHopeless && s.DownFor > c.Dynamic.LoopWait || isOverdue
+}
+
+// memberThatReachesDCS returns a member that has read the DCS well after this leader's last renewal, or "". If there is none, no
+// member could take over, and the leader keeps its grants in case its server recovers.
+func memberThatReachesDCS(v View, c Config) string {
+	for _, p := range v.Peers {
+		if p.Reachable && !p.Patroni && p.Age+p.StoreAge < min(c.Dynamic.TTL, v.Lease.SinceRenewal/2) {
+			return p.Name
+		}
+	}
+	return ""
+}
