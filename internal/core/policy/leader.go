@@ -101,8 +101,10 @@ func decideIneligibleLeader(v View, c Config) Decision {
 // stepDownWithoutData gives up the lease because the leader has no usable data directory. It must not create a new one,
 // because its standbys, which still have the data, would then be replaced with copies of an empty database.
 func stepDownWithoutData(v View) Decision {
-	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable: " + v.Server.Problem,
-		Wake: LeaderlessCycleInterval}
+	d := Decision{Reason: ReasonDataLost, Detail: "the leader's data directory is empty or unusable", Wake: LeaderlessCycleInterval}
+	if v.Server.Problem != "" {
+		d.Detail += ": " + v.Server.Problem
+	}
 	if v.Server.Process == ProcessNone {
 		d.Actions = []Action{Release{}}
 	} else {

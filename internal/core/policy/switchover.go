@@ -72,7 +72,7 @@ func handleSwitchover(v View, c Config) (Decision, bool) {
 	case r.Candidate == "":
 		return drop("no other member can be promoted: %s", describeRejections(all))
 	case to.Name == "":
-		return drop("the candidate %q is not a member", r.Candidate)
+		return drop("the candidate %q is not a running member", r.Candidate)
 	}
 	return drop("the candidate %q cannot be promoted: %s", r.Candidate, cmp.Or(to.Why, "it is not streaming from the leader"))
 }
