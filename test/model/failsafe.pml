@@ -241,7 +241,7 @@ active proctype candidate() provided (EPOCH_OPEN) {
 		printf("B requests votes\n");
 		WHEN(RULE(R14_one_round), discardVotes());
 		polling = true }
-	:: d_step { expired && HAS(votes & list, CANDIDATE) && ELECTED ->
+	:: d_step { expired && (HAS(votes & list, CANDIDATE) || !HAS(list, CANDIDATE) && !IS_MARKED(list)) && ELECTED ->
 		printf("B acquires the lease\n");
 		INVARIANT(I1, !serving) }
 	od

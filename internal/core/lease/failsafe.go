@@ -324,12 +324,15 @@ func (l *Lease) tallyVotes(b *Ballot, list FailsafeList) {
 			b.Have = append(b.Have, m)
 		}
 	}
+	// Safety: a quorum of votes overlaps every quorum of grants, whoever the candidate is. A marked list has no such quorum, and
+	// without a record the list is only a copy.
+	needsOwnVote := list.Has(l.id.Name) || list.HasPatroni || l.recordItem.Version == dcs.Absent || l.recordErr != nil
 	switch {
 	case len(list.Members) == 0:
 		b.Missing = "the failsafe member list is unknown"
-	case !list.Has(l.id.Name):
+	case needsOwnVote && !list.Has(l.id.Name):
 		b.Missing = fmt.Sprintf("this node is not in the failsafe member list (%s)", strings.Join(b.Members, ", "))
-	case len(b.Have) < b.Need || !l.votes[l.id.Name]:
+	case len(b.Have) < b.Need || needsOwnVote && !l.votes[l.id.Name]:
 		b.Missing = fmt.Sprintf("only %d of %d required votes from %v", len(b.Have), b.Need, list)
 	}
 }

@@ -282,6 +282,17 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe member list (c, h, k)")
 }
 
+// A candidate outside the list has no vote, so it needs a whole quorum from the others.
+func TestVotesOfUnlistedCandidate(t *testing.T) {
+	clock, _, k := holding(t, "c", "d", "h")
+	clock.Advance(ttl)
+	b, _ := k.lease.Ballot(false)
+	k.lease.AddVotes(b.Version, "k", "c")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes, "h may have the grant of d")
+	k.lease.AddVotes(b.Version, "d")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
+}
+
 // When an operator turns failsafe mode off, no votes are needed but the waiting time restarts.
 func TestFailsafeOff(t *testing.T) {
 	clock, _, k := holding(t, "c", "h", "k")

@@ -111,8 +111,7 @@ func firstAcquireObstacle(v View, c Config, k candidacy) (Obstacle, Decision) {
 	if k.checksEligibility {
 		if why := whySelfIneligible(v, c, k.isNamed); why.Applies() {
 			// Its WAL must not keep the other members from being elected.
-			isExcluded := v.Self.shouldNotLead() || v.Self.Tags.NoFailover() || v.Self.Collations.Mismatch.Applies()
-			if mayYield && isExcluded {
+			if mayYield && v.Self.isExcluded() {
 				if d, ok := passWALToSuccessor(v, c, false); ok {
 					d.Ineligibility = why.String() + "; " + d.Detail
 					d.Reason, d.Detail = ReasonNotEligible, textIneligible+d.Ineligibility

@@ -48,11 +48,11 @@ type Refusal struct{ Member, Why string }
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
 
-// whyCannotWinVotes returns why a member cannot acquire the lease while votes are required. A candidate needs its own
-// vote, so it must be in the failsafe list (rule R13). If the other members deferred to one that is not, none would
-// take over.
-func (f Failsafe) whyCannotWinVotes(member string) Cause {
-	if len(f.Voters) == 0 || slices.Contains(f.Voters, member) {
+// whyCannotWinVotes returns why a member cannot acquire the lease while votes are required. As in Patroni, a candidate
+// must be in the failsafe list, unless it stands in. If the other members deferred to one that is not, none would take over.
+func whyCannotWinVotes(v View, c Config, member string) Cause {
+	f := v.Failsafe
+	if len(f.Voters) == 0 || slices.Contains(f.Voters, member) || IsStandIn(v, c, member) {
 		return noCause
 	}
 	return causef("it is not in the failsafe member list (%s), and the previous leader may still be running "+

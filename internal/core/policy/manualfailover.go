@@ -75,7 +75,7 @@ func refuseFailover(v View, c Config, d Decision) Decision {
 // whyFailoverRefused returns why the request has to be refused. It does not apply while the request may still succeed.
 func whyFailoverRefused(v View, c Config, d Decision) Cause {
 	f := v.Failsafe
-	if why := f.whyCannotWinVotes(v.Self.Name); why.Applies() {
+	if why := whyCannotWinVotes(v, c, v.Self.Name); why.Applies() {
 		return why + "; " + FailsafeRemedy
 	}
 	polledSinceRequest := f.Polled && !f.Voting && f.SinceVoteRequest <= v.RequestedFor

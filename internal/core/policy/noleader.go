@@ -39,6 +39,9 @@ func decideWithoutLeader(v View, c Config) Decision {
 	if d, ok := catchUpCandidate(v, c); ok {
 		return d
 	}
+	if d, ok := startStandIn(v, c); ok {
+		return d
+	}
 	isForced := isForcedTakeover(v, c)
 	isTarget := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingWALBytes(v) == 0
 	k := electionCandidacy(v, isForced)

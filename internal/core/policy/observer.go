@@ -10,8 +10,7 @@ import "slices"
 func AfterPassingWAL(v View, c Config) []Peer {
 	peers := slices.Clone(v.Peers)
 	for _, sender := range v.Peers {
-		isExcluded := sender.Ineligible || sender.Tags.NoFailover() || peerCollationMismatch(v, sender.Name).Applies()
-		yields := isExcluded || whyDegraded(v, sender.Name).Applies()
+		yields := peerIsExcluded(v, sender) || whyDegraded(v, sender.Name).Applies()
 		isNeeded := syncKeyRestrictsPromotion(v.Cluster.Sync, c) && v.Cluster.Sync.Names(sender.Name)
 		if !yields || !isNeeded || sender.StoreAge > c.Dynamic.TTL {
 			continue

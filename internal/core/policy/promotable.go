@@ -111,7 +111,7 @@ func whyIneligible(v View, c Config, p Peer) (why Cause, transient bool) {
 	if v.Server.Role == RolePrimary && onOtherTimeline {
 		return causef("it is on timeline %d, but the leader is on timeline %d", p.End.Timeline, local), true
 	}
-	if why := v.Failsafe.whyCannotWinVotes(p.Name); why.Applies() {
+	if why := whyCannotWinVotes(v, c, p.Name); why.Applies() {
 		return why, false
 	}
 	if !planned && !p.Patroni {
@@ -303,7 +303,7 @@ func whySelfIneligible(v View, c Config, isNamed bool) Cause {
 	case s.Branch.End.LSN == 0:
 		return "its WAL position is unknown"
 	}
-	if why := v.Failsafe.whyCannotWinVotes(v.Self.Name); why.Applies() {
+	if why := whyCannotWinVotes(v, c, v.Self.Name); why.Applies() {
 		return why
 	}
 	if s.Restore.Present {

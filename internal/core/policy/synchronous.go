@@ -92,11 +92,12 @@ func whyMayLackCommits(v View, c Config, name string, at wal.LSN) Cause {
 	return causef("it is not a synchronous standby of %s, so it may lack acknowledged commits", s.Leader)
 }
 
-// isUnlistedCandidate reports whether a failover request names a member that the sync key does not. Such a member has every
-// acknowledged commit if a quorum of the listed ones is not ahead of it, which whyNoQuorum checks.
+// isUnlistedCandidate reports whether a member that the sync key does not name is requested by a failover, or stands in. Such a
+// member has every acknowledged commit if a quorum of the listed ones is not ahead of it, which whyNoQuorum checks.
 func isUnlistedCandidate(v View, c Config, name string) bool {
 	s := v.Cluster.Sync
-	return v.Cluster.Failover.IsFailoverTo(name) && syncKeyRestrictsPromotion(s, c) && !s.Names(name)
+	isRequested := v.Cluster.Failover.IsFailoverTo(name) && syncKeyRestrictsPromotion(s, c) && !s.Names(name)
+	return isRequested || IsStandIn(v, c, name)
 }
 
 // whyNoQuorum applies if too few other synchronous standbys are known not to be ahead of this node. In quorum mode, a
@@ -230,6 +231,9 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 		if isOtherVoter && !mayHaveLostCommits && isNotAhead {
 			have++
 		}
+	}
+	if IsStandIn(v, c, p.Name) { // It does not count toward its own quorum.
+		have--
 	}
 	return have < s.Quorum
 }

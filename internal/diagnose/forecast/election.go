@@ -75,7 +75,7 @@ func (s *scenario) evaluate(m member, isLastResort bool) candidate {
 			better = cmp.Or(better, o.Name)
 		}
 	}
-	missingVotes := s.whyTooFewVotes(m)
+	missingVotes := s.whyTooFewVotes(m, policy.IsStandIn(v, config, m.Member))
 	switch {
 	case better != "":
 		c.Why = cmp.Or(c.Why, better+" has the same WAL position, and acts sooner than Patroni")
@@ -169,14 +169,15 @@ func (s *scenario) promotionObstacle(m member) problem.Problem {
 }
 
 // whyTooFewVotes explains why m lacks the failsafe votes that it reports to need for an expired lease (rule R13), or returns "".
-func (s *scenario) whyTooFewVotes(m member) string {
+func (s *scenario) whyTooFewVotes(m member, isStandIn bool) string {
 	ballot := m.failsafe.Ballot
 	missing := slices.DeleteFunc(slices.Clone(ballot), func(name string) bool {
 		o, remains := s.survivor(name)
 		return remains && !o.peer.Patroni && o.failsafe.CanVote() && s.reaches(m.Member, name)
 	})
 	hasOwnVote := slices.Contains(ballot, m.Member) && m.failsafe.CanVote()
-	if len(ballot) == 0 || hasOwnVote && len(ballot)-len(missing) >= m.failsafe.BallotVotes {
+	needsNoOwnVote := isStandIn && !slices.Contains(ballot, m.Member)
+	if len(ballot) == 0 || (hasOwnVote || needsNoOwnVote) && len(ballot)-len(missing) >= m.failsafe.BallotVotes {
 		return ""
 	}
 	return fmt.Sprintf("it needs %s from %s (including its own); missing: %s", formatCount(m.failsafe.BallotVotes, "failsafe vote"),

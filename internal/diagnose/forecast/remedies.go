@@ -147,7 +147,7 @@ func (s *scenario) electionRemedies() (all []Remedy) {
 	}
 	// These members may have the latest commits, or have votes that a candidate lacks.
 	needed := append([]string{s.record.Holder, s.Sync.Leader}, s.Sync.Standbys...)
-	if slices.ContainsFunc(s.survivors, func(m member) bool { return s.whyTooFewVotes(m) != "" }) {
+	if slices.ContainsFunc(s.survivors, func(m member) bool { return s.whyTooFewVotes(m, false) != "" }) {
 		needed = append(needed, s.record.Members...)
 	}
 	missing, start := s.unreachableAmong(needed), problem.Action{Kind: actionkind.StartMember}
@@ -198,6 +198,11 @@ func (s *scenario) takeoverRemedy(missing []string) Remedy {
 		return c.peer.End.LSN != 0 && !isUnfit && s.canUseDCS(c.member) && !wouldFail
 	}
 	all, _ := s.elect()
+	// A failover refuses a member that is tagged nofailover, which passes its WAL to the candidate instead.
+	isTagged := func(c candidate) bool { return c.peer.Tags.NoFailover() }
+	if untagged := slices.DeleteFunc(slices.Clone(all), isTagged); slices.ContainsFunc(untagged, canBeForced) {
+		all = untagged
+	}
 	best := slices.MaxFunc(all, func(a, b candidate) int {
 		return cmp.Or(a.peer.End.Compare(b.peer.End), policy.CompareTrueLast(canBeForced(a), canBeForced(b)))
 	})
@@ -213,6 +218,9 @@ func (s *scenario) takeoverRemedy(missing []string) Remedy {
 		return Remedy{Text: remedyNoData}
 	case !canBeForced(best):
 		return s.repairRemedy(best.member)
+	case isTagged(best):
+		return Remedy{Member: best.Member, Text: "remove the tag nofailover from the configuration of " + best.Member + ", and run " +
+			"`pgregent reload`"}
 	}
 	a := problem.Action{Kind: actionkind.Run, Object: "pgregent failover --candidate " + best.Member + " --force --accept-data-loss",
 		After: " to force a failover to " + best.Member + ", which discards any WAL that no running member has"}
@@ -220,7 +228,7 @@ func (s *scenario) takeoverRemedy(missing []string) Remedy {
 		a.Object += " --allow-collation-change"
 		a.After += ", and then REINDEX DATABASE in every database"
 	}
-	if s.whyTooFewVotes(best.member) != "" { // A forced failover needs the votes too.
+	if s.whyTooFewVotes(best.member, false) != "" { // A forced failover needs the votes too.
 		failover := a
 		a = problem.Action{Kind: actionkind.Run, Object: "pgregent edit-config --force -s failsafe_mode=false"}
 		if !best.lacksOnlyVotes {

@@ -173,7 +173,7 @@ func (s *scenario) assumptionsAboutFailures() (all []string) {
 
 // assumptionsAboutPromotion returns what the members' reports leave in doubt about the promotion of next.
 func (s *scenario) assumptionsAboutPromotion(next member) (all []string) {
-	if s.whyTooFewVotes(next) != "" { // It relies on an early failover.
+	if s.whyTooFewVotes(next, false) != "" { // It relies on an early failover.
 		for _, name := range s.unreachableStandbys() {
 			all = append(all, "the member key of "+name+" expires before that of "+s.Leader.Name)
 		}

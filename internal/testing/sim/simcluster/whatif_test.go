@@ -368,6 +368,18 @@ func TestRemedyPrefersMostWALToVotes(t *testing.T) {
 	require.Regexp(t, "failsafe_mode=false.*--candidate b", remedies[i].Text)
 }
 
+// A failover refuses a member that is tagged nofailover, so no remedy may name one.
+func TestRemedyAvoidsNoFailoverMember(t *testing.T) {
+	for remedy, setup := range map[string]string{
+		"--candidate b":             "cluster a b c failsafe=on; tag c nofailover=true; stop b; run 3s; write a 500; run 3s; kill a; restart b; run 20s",
+		"remove the tag nofailover": "cluster a b c synchronous_mode=quorum; tag c nofailover=true; run 3s; kill a b; run 20s",
+	} {
+		w := situation{setup: setup}.begin(t).World()
+		remedies := forecast.Remedies(w.store.snapshot(), w.statuses(), false)
+		require.Contains(t, remedies[len(remedies)-1].Text, remedy)
+	}
+}
+
 // A leader that recovers in place keeps the lease, whichever standby fails.
 func TestWhatIfDuringCrashRecovery(t *testing.T) {
 	s := situation{setup: "cluster a b c crash_failover_threshold=-1; write a 1400000000; run 4s; kill-postgres a; run 2s", lost: "b"}
