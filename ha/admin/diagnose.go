@@ -97,13 +97,13 @@ func (c *Client) fetchRawResponse(ctx context.Context, apiURL, path string) RawR
 	if err != nil {
 		return RawResponse{Err: err}
 	}
-	text, code, err := c.rest.Do(ctx, http.MethodGet, url, nil)
+	r, err := c.rest.Send(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return RawResponse{Err: err}
 	}
 	var body json.RawMessage
-	if err := json.Unmarshal([]byte(text), &body); err != nil {
-		return RawResponse{Err: fmt.Errorf("the response (HTTP status %d) is not JSON: %w", code, err)}
+	if err := json.Unmarshal([]byte(r.Text), &body); err != nil {
+		return RawResponse{Err: fmt.Errorf("the response (HTTP status %d) is not JSON: %w", r.Code, err)}
 	}
 	return RawResponse{JSON: body}
 }

@@ -152,11 +152,11 @@ func IsTLSFailure(err error) bool {
 // so it is retried with the credentials that Configure has replaced.
 func (c *Client) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	s := c.sender.Load()
-	text, code, err = c.do(ctx, s, http.MethodPost, url, body, maxResponseSize)
-	if err == nil && code == http.StatusUnauthorized && s.previous != nil {
-		return c.do(ctx, s.previous, http.MethodPost, url, body, maxResponseSize)
+	r, err := c.send(ctx, s, http.MethodPost, url, body, maxResponseSize)
+	if err == nil && r.Code == http.StatusUnauthorized && s.previous != nil {
+		r, err = c.send(ctx, s.previous, http.MethodPost, url, body, maxResponseSize)
 	}
-	return text, code, err
+	return r.Text, r.Code, err
 }
 
 // maxLargeResponseSize limits large responses. It exceeds the size of a node's event log.
@@ -172,13 +172,13 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 	if newest > 0 {
 		query.Set("newest", strconv.Itoa(newest))
 	}
-	u, text, code, err := c.get(ctx, apiURL, "/events", "?"+query.Encode())
+	u, r, err := c.get(ctx, apiURL, "/events", "?"+query.Encode())
 	if err != nil {
 		return nil, err
 	}
-	all, err := parseEventArray(text)
-	if code != http.StatusOK || err != nil {
-		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u+"?"+query.Encode(), code, truncate(text))
+	all, err := parseEventArray(r.Text)
+	if r.Code != http.StatusOK || err != nil {
+		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u+"?"+query.Encode(), r.Code, truncate(r.Text))
 	}
 	return all, nil
 }
@@ -199,12 +199,7 @@ func parseEventArray(text string) (eventlog.Lines, error) {
 	return all.Bytes(), err
 }
 
-// Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
-func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
-	return c.do(ctx, c.sender.Load(), method, url, body, maxResponseSize)
-}
-
-// Send is like Do, and also returns the result of an operation.
+// Send sends a request, with a JSON body unless body is nil, and returns the response.
 func (c *Client) Send(ctx context.Context, method, url string, body []byte) (Response, error) {
 	return c.send(ctx, c.sender.Load(), method, url, body, maxResponseSize)
 }
@@ -267,12 +262,6 @@ func (s *sender) newRequest(ctx context.Context, method, url string, body []byte
 	return req, withheld, nil
 }
 
-func (c *Client) do(ctx context.Context, s *sender, method, url string, body []byte,
-	limit int64) (text string, code int, err error) {
-	r, err := c.send(ctx, s, method, url, body, limit)
-	return r.Text, r.Code, err
-}
-
 func (c *Client) send(ctx context.Context, s *sender, method, url string, body []byte, limit int64) (r Response, err error) {
 	if c.lifetime != nil {
 		if err := context.Cause(c.lifetime); err != nil {
@@ -315,11 +304,11 @@ func (s *sender) exchange(req *http.Request, withheld bool, limit int64) (r Resp
 
 // get requests an endpoint whose response can be large. query is empty or begins with a question mark. It also returns the
 // URL of the endpoint, for error messages.
-func (c *Client) get(ctx context.Context, apiURL, path, query string) (u, text string, code int, err error) {
+func (c *Client) get(ctx context.Context, apiURL, path, query string) (u string, r Response, err error) {
 	if u, err = api.EndpointURL(apiURL, path); err == nil {
-		text, code, err = c.do(ctx, c.sender.Load(), http.MethodGet, u+query, nil, maxLargeResponseSize)
+		r, err = c.send(ctx, c.sender.Load(), http.MethodGet, u+query, nil, maxLargeResponseSize)
 	}
-	return u, text, code, err
+	return u, r, err
 }
 
 // getJSON is like [Client.get], but decodes the response whatever its HTTP status is. Patroni serves an unknown path as a health
@@ -327,10 +316,10 @@ func (c *Client) get(ctx context.Context, apiURL, path, query string) (u, text s
 // wraps a [*ResponseError] if the response cannot be decoded.
 func getJSON[T any](ctx context.Context, c *Client, apiURL, path, query, what string) (T, error) {
 	var result, none T
-	u, text, code, err := c.get(ctx, apiURL, path, query)
-	if err == nil && json.Unmarshal([]byte(text), &result) != nil {
-		return none, &api.Refusal{Err: &ResponseError{URL: u, Code: code, Text: text},
-			Text: fmt.Sprintf("rest: GET %s: cannot decode the response (HTTP status %d) as %s: %s", u, code, what, truncate(text))}
+	u, r, err := c.get(ctx, apiURL, path, query)
+	if err == nil && json.Unmarshal([]byte(r.Text), &result) != nil {
+		return none, &api.Refusal{Err: &ResponseError{URL: u, Code: r.Code, Text: r.Text},
+			Text: fmt.Sprintf("rest: GET %s: cannot decode the response (HTTP status %d) as %s: %s", u, r.Code, what, truncate(r.Text))}
 	}
 	return result, err
 }

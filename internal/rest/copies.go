@@ -75,13 +75,13 @@ func copyEndpoints() []Endpoint {
 
 // Copies returns a member's copies. A member that cannot restore backups has none.
 func (c *Client) Copies(ctx context.Context, apiURL string) (list api.Copies, err error) {
-	_, text, code, err := c.get(ctx, apiURL, api.CopiesPath, "")
-	if err != nil || code == http.StatusNotImplemented {
+	_, r, err := c.get(ctx, apiURL, api.CopiesPath, "")
+	if err != nil || r.Code == http.StatusNotImplemented {
 		return list, err
 	}
-	if code != http.StatusOK || json.Unmarshal([]byte(text), &list) != nil {
-		return api.Copies{}, fmt.Errorf("rest: GET %s: unexpected response with HTTP status %d: %s", api.CopiesPath, code,
-			redact.Printable(text))
+	if r.Code != http.StatusOK || json.Unmarshal([]byte(r.Text), &list) != nil {
+		return api.Copies{}, fmt.Errorf("rest: GET %s: unexpected response with HTTP status %d: %s", api.CopiesPath, r.Code,
+			redact.Printable(r.Text))
 	}
 	return list, nil
 }

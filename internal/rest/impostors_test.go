@@ -33,14 +33,14 @@ func TestClientSendsNoSecretsToForgedHTTPAddress(t *testing.T) {
 	require.NoError(t, err)
 	for path, method := range map[string]string{api.BackupsPath: "POST", api.RepositoryProbePath: "POST",
 		api.RestoreTestPath: "POST", api.DumpPath: "POST", protected.Path: "PUT", api.CopiesPath: "GET"} {
-		_, _, err := client.Do(t.Context(), method, base+path, []byte("secret"))
+		_, err := client.Send(t.Context(), method, base+path, []byte("secret"))
 		require.ErrorIs(t, err, errNoTLS, path)
 	}
 	require.Zero(t, received.Load())
 
 	// Members must still see each other while TLS is being turned on.
 	for path, method := range map[string]string{"/patroni": "GET", "/failsafe": "POST", api.BackupsPath: "GET"} {
-		_, _, err := client.Do(t.Context(), method, server.URL+path, nil)
+		_, err := client.Send(t.Context(), method, server.URL+path, nil)
 		require.NoError(t, err, path)
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/format/versioned"
 	"github.com/pgregent/pgregent/internal/ops"
-	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 // DCSSnapshot is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
@@ -123,11 +122,7 @@ func (c *Client) ReadDCS(ctx context.Context, apiURL string) (DCSSnapshot, error
 }
 
 func (c *Client) fetchSnapshot(ctx context.Context, apiURL, query string) (s DCSSnapshot, err error) {
-	u, err := api.EndpointURL(apiURL, "/store")
-	if err != nil {
-		return s, err
-	}
-	r, err := c.send(ctx, c.sender.Load(), http.MethodGet, u+query, nil, maxLargeResponseSize)
+	u, r, err := c.get(ctx, apiURL, "/store", query)
 	if err == nil && (r.Code != http.StatusOK || json.Unmarshal([]byte(r.Text), &s) != nil) {
 		err = &ResponseError{URL: u, Code: r.Code, Text: r.Text, Result: r.Result}
 	}

@@ -89,16 +89,16 @@ func TestUpgradeRequests(t *testing.T) {
 		{"admin", "POST", `{"cleanup": true, "trust_owners": ["app"]}`, http.StatusBadRequest},
 		{"admin", "POST", `{}`, http.StatusBadRequest},
 	} {
-		text, code, err := as(c.user).Do(t.Context(), c.method, url+"/upgrade", []byte(c.body))
+		r, err := as(c.user).Send(t.Context(), c.method, url+"/upgrade", []byte(c.body))
 		require.NoError(t, err)
-		require.Equal(t, c.code, code, "%+v: %s", c, text)
+		require.Equal(t, c.code, r.Code, "%+v: %s", c, r.Text)
 	}
 	require.Len(t, node.operated, 2)
 	require.Contains(t, string(node.upgrade), `"author":"admin from `)
 	for user, seesAuthor := range map[string]bool{"admin": true, "operator": false} {
-		text, code, err := as(user).Do(t.Context(), "GET", url+"/upgrade", nil)
+		r, err := as(user).Send(t.Context(), "GET", url+"/upgrade", nil)
 		require.NoError(t, err)
-		require.Equal(t, http.StatusOK, code)
-		require.Equal(t, seesAuthor, strings.Contains(text, "admin from"), user)
+		require.Equal(t, http.StatusOK, r.Code)
+		require.Equal(t, seesAuthor, strings.Contains(r.Text, "admin from"), user)
 	}
 }

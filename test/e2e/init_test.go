@@ -127,8 +127,8 @@ func clientTLS(t *testing.T, server, client *initrig.Member) *tls.Config {
 
 func checkAccessControl(t *testing.T, m, witness *initrig.Member) {
 	request := func(o rest.ClientOptions, method string, port int, path string) (int, error) {
-		_, code, err := rest.NewClient(o).Do(t.Context(), method, "https://"+hostPort(m.Host, port)+path, nil)
-		return code, err
+		r, err := rest.NewClient(o).Send(t.Context(), method, "https://"+hostPort(m.Host, port)+path, nil)
+		return r.Code, err
 	}
 	anonymous := rest.ClientOptions{TLS: clientTLS(t, m, nil)}
 	monitor := rest.ClientOptions{TLS: clientTLS(t, m, nil), Username: "monitor", Password: m.Password("monitor")}

@@ -70,8 +70,8 @@ func TestTLSGuide(t *testing.T) {
 	require.NoError(t, err)
 	client := rest.NewClient(rest.ClientOptions{TLS: &tls.Config{RootCAs: roots}})
 	get := func(n *rig.Node, path string) string {
-		text, _, _ := client.Do(t.Context(), http.MethodGet, fmt.Sprintf("https://%s:%d%s", n.Host, n.APIPort, path), nil)
-		return text
+		r, _ := client.Send(t.Context(), http.MethodGet, fmt.Sprintf("https://%s:%d%s", n.Host, n.APIPort, path), nil)
+		return r.Text
 	}
 	first.Start()
 	rig.Eventually(t, 2*time.Minute, "there is a primary", func() bool {

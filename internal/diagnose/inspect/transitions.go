@@ -28,13 +28,13 @@ func Transitions(ctx context.Context, config admin.Config, m admin.Member) (tran
 	defer client.CloseIdleConnections()
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
-	text, code, err := client.Do(ctx, http.MethodGet, url, nil)
+	r, err := client.Send(ctx, http.MethodGet, url, nil)
 	switch {
 	case err != nil:
 		return nil, err
-	case code != http.StatusOK:
-		return nil, fmt.Errorf("status code %d (Patroni members do not record operations)", code)
+	case r.Code != http.StatusOK:
+		return nil, fmt.Errorf("status code %d (Patroni members do not record operations)", r.Code)
 	}
-	err = json.Unmarshal([]byte(text), &transitions)
+	err = json.Unmarshal([]byte(r.Text), &transitions)
 	return transitions, err
 }

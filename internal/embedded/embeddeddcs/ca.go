@@ -253,9 +253,9 @@ func (m *Member) reloadAgent(ctx context.Context, c *clusterConnection) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	text, code, err := c.rest.Do(ctx, http.MethodPost, url+"/reload", nil)
-	if err == nil && code != http.StatusAccepted {
-		err = fmt.Errorf("POST /reload returned HTTP status %d: %s", code, text)
+	r, err := c.rest.Send(ctx, http.MethodPost, url+"/reload", nil)
+	if err == nil && r.Code != http.StatusAccepted {
+		err = fmt.Errorf("POST /reload returned HTTP status %d: %s", r.Code, r.Text)
 	}
 	return err
 }
