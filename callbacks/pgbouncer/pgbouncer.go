@@ -24,6 +24,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/pg/bouncer"
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // Options configure the poolers. They must be the same on all members.
@@ -203,10 +204,7 @@ func (b *pooler) checkAccessOrUndoOwnPause(ctx context.Context, server string) e
 		if ctx.Err() != nil || time.Since(began) >= awaitResumeTimeout {
 			return errors.New("the pooler is paused until the new primary resumes it")
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollInterval):
-		}
+		_ = osproc.Sleep(ctx, pollInterval)
 	}
 	if wait {
 		if err := waitForServer(ctx, server); err != nil {
@@ -248,10 +246,8 @@ func waitForServer(ctx context.Context, address string) error {
 		if err == nil {
 			return conn.Close()
 		}
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, 5*time.Millisecond) != nil {
 			return fmt.Errorf("the poolers' server address does not accept connections: %w", err)
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 	return nil

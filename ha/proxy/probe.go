@@ -3,7 +3,8 @@ package proxy
 import (
 	"context"
 	"slices"
-	"time"
+
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 )
 
 // markUnreachable takes the server that s failed to dial out of the targets, until a probe can connect to it. The
@@ -25,10 +26,8 @@ func (r *router) markUnreachable(s *session, err error) {
 // probe dials server until it succeeds or ctx is canceled. PostgreSQL does not log a connection that sends nothing.
 func (r *router) probe(ctx context.Context, b *backend, server Server) {
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		select {
-		case <-ctx.Done():
+		if osproc.Sleep(ctx, backoff) != nil {
 			return
-		case <-time.After(backoff):
 		}
 		if conn, err := dialTCP(ctx, server.Address); err == nil {
 			_ = conn.Close()

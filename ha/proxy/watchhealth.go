@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
@@ -36,10 +37,7 @@ func (w *Watcher) pollHealth(ctx context.Context, url string, duration time.Dura
 			m.Role, m.Lag = w.checkRole(ctx, url, m.Role)
 			w.recordHealth(ctx, m)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(healthInterval, time.Until(end))):
-		}
+		_ = osproc.Sleep(ctx, min(healthInterval, time.Until(end)))
 	}
 }
 

@@ -3,8 +3,8 @@ package proxy
 import (
 	"context"
 	"sync"
-	"time"
 
+	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
@@ -80,12 +80,7 @@ func (a *announcements) acknowledgeIfReady() {
 
 // checkInDuring shows the member at url that this program is alive, and how far it is, until an announcement has ended.
 func (w *Watcher) checkInDuring(ctx context.Context, a *announcements, url, id string) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(topology.PrepareCheckInInterval):
-		}
+	for osproc.Sleep(ctx, topology.PrepareCheckInInterval) == nil {
 		w.mu.Lock()
 		isOver := a.byURL[url].id != id
 		w.mu.Unlock()
