@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 	"github.com/pgregent/pgregent/internal/format/actionkind"
 	"github.com/pgregent/pgregent/internal/problemcode"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/problem"
 )
 
@@ -120,15 +120,8 @@ func (s *Store) leadsToCluster(ctx context.Context, config Config, url string, c
 // reads. Endpoints that do not respond are skipped. pgregent's lease protocol does not depend on etcd leases, so it can
 // keep using such a server. Patroni does, so upgrade it if the cluster has Patroni members.
 func (s *Store) Warnings(ctx context.Context) []string {
-	list := s.pool.list()
-	found := make([]string, len(list))
-	var asked sync.WaitGroup
-	for i, e := range list {
-		asked.Go(func() { found[i] = e.versionWarning(ctx) })
-	}
-	asked.Wait()
 	var all []string
-	for _, w := range found {
+	for _, w := range parallel.Map(s.pool.list(), func(e *endpoint) string { return e.versionWarning(ctx) }) {
 		if w != "" {
 			all = append(all, w)
 		}

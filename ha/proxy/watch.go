@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/security/clustertoken"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/topology"
 )
 
@@ -247,10 +248,7 @@ func (w *Watcher) update(ctx context.Context) {
 	}
 	if !reflect.DeepEqual(state, w.state) {
 		w.state = state
-		select {
-		case w.unsaved <- struct{}{}:
-		default:
-		}
+		parallel.Notify(w.unsaved)
 	}
 	for _, url := range slices.Concat(w.seeds, state.URLs) {
 		if _, isFollowed := w.listedAt[url]; !isFollowed {

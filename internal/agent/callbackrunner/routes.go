@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/pg/feature"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
@@ -34,21 +34,15 @@ func (r *Runner) CheckRoutes(ctx context.Context, p callbacks.Primary) []feature
 	ctx, cancel := context.WithTimeout(ctx, routeTimeout+routeGrace)
 	defer cancel()
 	workers := slices.DeleteFunc(slices.Clone(r.workers), func(w *worker) bool { return w.CheckRoute == nil || w.handlesReloads })
-	routes := make([]feature.ProbeResult, len(workers))
-	var wg sync.WaitGroup
-	for i, w := range workers {
-		wg.Go(func() {
-			check := r.startRouteCheck(w, p)
-			select {
-			case <-check.done:
-				routes[i] = routeResult(w.routeName, check.err)
-			case <-ctx.Done():
-				routes[i] = routeResult(w.routeName, fmt.Errorf("the route check did not finish: %w", ctx.Err()))
-			}
-		})
-	}
-	wg.Wait()
-	return routes
+	return parallel.Map(workers, func(w *worker) feature.ProbeResult {
+		check := r.startRouteCheck(w, p)
+		select {
+		case <-check.done:
+			return routeResult(w.routeName, check.err)
+		case <-ctx.Done():
+			return routeResult(w.routeName, fmt.Errorf("the route check did not finish: %w", ctx.Err()))
+		}
+	})
 }
 
 // startRouteCheck returns the call that is running, or starts one. Requests share a call, so that a function that hangs

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/security/certrules"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 )
 
 // Renewer keeps a member's certificate valid. It is safe for concurrent use.
@@ -54,10 +55,7 @@ func (r *Renewer) SetClientNames(ctx context.Context, names []string) (renewed b
 	defer r.mu.Unlock()
 	r.clientNames, r.hasClientNames = names, true
 	if renewed, err = r.renewIfDue(ctx); renewed {
-		select {
-		case r.wake <- struct{}{}:
-		default:
-		}
+		parallel.Notify(r.wake)
 	}
 	return renewed, err
 }
