@@ -217,9 +217,7 @@ func (r CheckResult) Summary() string {
 			titles = append(titles, d.Title())
 		}
 	}
-	if more := len(titles) - maxSummaryFindings; more > 0 {
-		titles = append(titles[:maxSummaryFindings], fmt.Sprintf("and %d more", more))
-	}
+	titles = humanize.FirstItems(titles, maxSummaryFindings)
 	switch {
 	case r.Cluster == "" && len(r.Findings) > 0:
 		return r.Findings[0].Cause

@@ -239,13 +239,10 @@ func checkDurabilityKept(before, after map[string]any) error {
 func formatInvalidValues(faults []dynconfig.InvalidValue) string {
 	const limit = 10
 	var all []string
-	for _, f := range faults[:min(limit, len(faults))] {
+	for _, f := range faults {
 		all = append(all, f.Text)
 	}
-	if more := len(faults) - limit; more > 0 {
-		all = append(all, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(all, "\n")
+	return strings.Join(humanize.FirstItems(all, limit), "\n")
 }
 
 // stripSettingValue removes the value, which could contain a password, from "key = value is not supported yet: reason".

@@ -1,13 +1,13 @@
 package settings
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/core/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/problemcode"
 )
 
@@ -21,9 +21,7 @@ func (c *Config) withoutForbiddenSettings(d dynconfig.Dynamic) dynconfig.Dynamic
 		return d
 	}
 	d, removed := d.WithoutExecutableSettings(slices.Collect(maps.Keys(c.options.Local.Methods.Sections)))
-	if more := len(removed) - maxForbiddenShown; more > 0 {
-		removed = append(removed[:maxForbiddenShown], fmt.Sprintf("and %d more", more))
-	}
+	removed = humanize.FirstItems(removed, maxForbiddenShown)
 	text := ""
 	if len(removed) > 0 {
 		text = "ignoring settings in the DCS that can run commands (pgregent.forbid_dcs_commands): " +
