@@ -21,10 +21,9 @@ var ErrUnsupported = fmt.Errorf("%w on %s: supported only on Linux", errors.ErrU
 
 // Attr describes how a child process relates to its parent.
 type Attr struct {
-	NewSession    bool   // the child leads a new session
-	NewGroup      bool   // the child leads a new process group
-	DieWithParent bool   // the child receives SIGKILL when the thread that started it exits
-	UID, GID      uint32 // the child's account, without supplementary groups, unless UID is 0
+	NewSession    bool // the child leads a new session
+	NewGroup      bool // the child leads a new process group
+	DieWithParent bool // the child receives SIGKILL when the thread that started it exits
 }
 
 // DefaultTimerSlack is the kernel's default for SetTimerSlack.

@@ -62,9 +62,6 @@ func (a Attr) SysProcAttr() *syscall.SysProcAttr {
 	if a.DieWithParent {
 		attr.Pdeathsig = syscall.SIGKILL
 	}
-	if a.UID != 0 {
-		attr.Credential = &syscall.Credential{Uid: a.UID, Gid: a.GID}
-	}
 	return attr
 }
 
