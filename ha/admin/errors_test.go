@@ -35,17 +35,22 @@ func TestInvalidArguments(t *testing.T) {
 	})
 }
 
-func TestPlanWarnsOfReplacedParameter(t *testing.T) {
+func TestChangeOfReplacedParameter(t *testing.T) {
 	operateBothWays(t, func(t *testing.T, c *operated) {
-		warnings := func(value any) []string {
-			patch := map[string]any{"postgresql": map[string]any{"parameters": map[string]any{"max_connections": value}}}
+		plan := func(name string, value any) ([]string, error) {
+			patch := map[string]any{"postgresql": map[string]any{"parameters": map[string]any{name: value}}}
 			plan, err := c.client.PlanConfigChange(t.Context(), admin.ConfigChange{Patch: patch})
-			require.NoError(t, err)
-			return plan.Warnings
+			return plan.Warnings, err
 		}
-		require.Equal(t, []string{"max_connections is lots, which is not allowed; using the default, 100"}, warnings("lots"))
-		require.Len(t, warnings(-1), 1)
-		require.Empty(t, warnings(200))
+		for _, value := range []any{"25O", -1} {
+			requireOnlyClass(t, onlyError(plan("max_connections", value)), admin.ErrInvalid)
+		}
+		warnings, err := plan("max_connections", 200)
+		require.NoError(t, err)
+		require.Empty(t, warnings)
+		warnings, err = plan("restart_after_crash", "on")
+		require.NoError(t, err)
+		require.Equal(t, []string{"restart_after_crash is on, but pgregent always sets it to off"}, warnings)
 	})
 }
 

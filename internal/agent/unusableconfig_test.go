@@ -58,6 +58,13 @@ func TestUnusableConfigurationIsHarmless(t *testing.T) {
 			return shown() == "" && n.fake.Settings().Parameters["archive_mode"] == "off"
 		})
 		require.NotContains(t, n.fake.Settings().Parameters, "work_mem", "null must remove the setting")
+		connections := func() string { return n.fake.Settings().Parameters["max_connections"] }
+		b.writeConfig(timing + `"postgresql":{"parameters":{"max_connections":200}}}`)
+		b.until("the limit is applied", 10*time.Second, func() bool { return connections() == "200" })
+		b.writeConfig(timing + `"postgresql":{"parameters":{"max_connections":"25O"}}}`)
+		b.until("the typo is reported", 10*time.Second, func() bool { return n.reports(problemcode.DynamicConfigInvalid, "max_connections") })
+		<-time.After(10 * time.Second)
+		require.Equal(t, "200", connections())
 		b.writeConfig(`[]`)
 		b.until("an unparsable configuration is reported", 10*time.Second, func() bool {
 			return n.reports(problemcode.DynamicConfigInvalid)

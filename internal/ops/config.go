@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/core/dynconfig"
 	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/internal/format/limits"
+	"github.com/pgregent/pgregent/internal/pg/pgsettings"
 	"github.com/pgregent/pgregent/internal/pg/slotcapacity"
 	"github.com/pgregent/pgregent/internal/wire/api"
 )
@@ -197,7 +198,7 @@ func NextConfig(stored cluster.Config, change ConfigChange) (map[string]any, err
 // that they do not prevent a pause.
 func ValidateConfigChange(state cluster.Cluster, after map[string]any, check func(before, after map[string]any) error) error {
 	before := state.Config.Raw
-	if faults := dynconfig.ValidateChange(before, after); len(faults) > 0 {
+	if faults := append(dynconfig.ValidateChange(before, after), pgsettings.InvalidProtectedValues(before, after)...); len(faults) > 0 {
 		return &api.Refusal{Text: formatInvalidValues(faults), Err: api.ErrInvalid}
 	}
 	if size := len(cluster.EncodeConfig(after)); size > limits.ConfigSize {

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/format/limits"
 	"github.com/pgregent/pgregent/internal/format/yaml11"
 	"github.com/pgregent/pgregent/internal/pg/defaults"
+	"github.com/pgregent/pgregent/internal/pg/pgsettings"
 	"github.com/pgregent/pgregent/internal/security/certrules"
 	"github.com/pgregent/pgregent/internal/security/join"
 	"github.com/pgregent/pgregent/internal/security/pki"
@@ -350,7 +351,7 @@ func applySetFlags(dynamic map[string]any, shared *protected.Settings, settings 
 	maps.Copy(shared.Parameters, given.Parameters)
 	parsed := dynconfig.Parse(dynamic)
 	problems := slices.Clone(parsed.Unsupported)
-	for _, invalid := range dynconfig.ValidateChange(before, dynamic) {
+	for _, invalid := range append(dynconfig.ValidateChange(before, dynamic), pgsettings.InvalidProtectedValues(before, dynamic)...) {
 		problems = append(problems, invalid.Text)
 	}
 	if _, ignored := parsed.WithoutExecutableSettings(nil); len(ignored) > 0 {

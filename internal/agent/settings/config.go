@@ -132,12 +132,17 @@ func (c *Config) Load() {
 
 // usableDynamicConfig returns the valid and permitted part of a configuration.
 func (c *Config) usableDynamicConfig(stored cluster.Config) dynconfig.Dynamic {
-	if len(stored.Dynamic.Unusable) == 0 {
+	faults := invalidValues(stored)
+	if len(faults) == 0 {
 		c.rawDynamic = stored.Raw
 		return c.withoutForbiddenSettings(stored.Dynamic)
 	}
-	c.rawDynamic = dynconfig.ReplaceInvalidValues(stored.Raw, c.rawDynamic)
+	c.rawDynamic = dynconfig.ReplaceValues(stored.Raw, c.rawDynamic, faults)
 	return c.withoutForbiddenSettings(dynconfig.Parse(c.rawDynamic))
+}
+
+func invalidValues(stored cluster.Config) []dynconfig.InvalidValue {
+	return slices.Concat(stored.Dynamic.Unusable, pgsettings.InvalidProtectedValues(nil, stored.Raw))
 }
 
 // RawDynamic returns the configuration in effect in the form of the config key, or nil if none has been read.
@@ -240,12 +245,12 @@ func (c *Config) ApplyFromDCS() bool {
 // cluster exists.
 func (c *Config) reportProblems() {
 	stored, text, remedy := c.store.Config, "", ""
-	switch {
+	switch faults := invalidValues(stored); {
 	case stored.Present && stored.Err != nil:
 		text = "the dynamic configuration in the DCS cannot be parsed, so the last valid one stays in effect"
 		remedy = "replace it with `pgregent edit-config --replace FILE`"
-	case len(stored.Dynamic.Unusable) > 0:
-		text = "invalid dynamic configuration: " + describeInvalidConfig(stored.Dynamic.Unusable)
+	case len(faults) > 0:
+		text = "invalid dynamic configuration: " + describeInvalidConfig(faults)
 		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
 	c.Problems.Set(problemcode.DynamicConfigInvalid, text, remedy)

@@ -30,6 +30,11 @@ func (f InvalidValue) String() string { return f.Text }
 // nil. A mistake in one setting therefore affects neither other settings nor the value that was in effect.
 func ReplaceInvalidValues(raw, last map[string]any) map[string]any {
 	faults, _ := validateConfig(raw)
+	return ReplaceValues(raw, last, faults)
+}
+
+// ReplaceValues is like ReplaceInvalidValues for the given faults.
+func ReplaceValues(raw, last map[string]any, faults []InvalidValue) map[string]any {
 	for _, f := range faults {
 		value, ok := ValueAt(last, f.Path)
 		raw = withValueAt(raw, f.Path, value, ok)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/internal/core/dynconfig"
+	"github.com/pgregent/pgregent/internal/format/humanize"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -90,15 +91,29 @@ func ReplacedValueWarnings(d dynconfig.Dynamic) (warnings []string) {
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		value := parameters[name]
 		forced, isForced := ForcedParameter(name)
-		protected, isProtected := postgres.ProtectedParameter(name)
-		switch {
-		case isForced && !isSameValue(value, forced.Value):
+		if isForced && !isSameValue(value, forced.Value) {
 			warnings = append(warnings, fmt.Sprintf("%s is %s, but pgregent always sets it to %s", name, value, forced.Value))
-		case isProtected && !protected.Accept(value):
-			warnings = append(warnings, fmt.Sprintf("%s is %s, which is not allowed; using the default, %s", name, value, protected.Default))
 		}
 	}
 	return warnings
+}
+
+// InvalidProtectedValues returns the values that a change from before to after gives protected parameters, and that the members do not
+// accept. PostgreSQL never sees those, so no preflight check finds them.
+func InvalidProtectedValues(before, after map[string]any) (faults []dynconfig.InvalidValue) {
+	parameters := func(config map[string]any) map[string]string {
+		return formatParameters(configSection(configSection(config, "postgresql"), "parameters"))
+	}
+	was, is := parameters(before), parameters(after)
+	for _, name := range slices.Sorted(maps.Keys(is)) {
+		old, existed := was[name]
+		if p, isProtected := postgres.ProtectedParameter(name); isProtected && !p.Accept(is[name]) && (!existed || old != is[name]) {
+			faults = append(faults, dynconfig.InvalidValue{Path: []string{"postgresql", "parameters", name}, Text: fmt.Sprintf(
+				"postgresql.parameters.%s: %s is not a value with which a cluster can run; the default is %s", name,
+				humanize.QuoteInput(is[name]), p.Default)})
+		}
+	}
+	return faults
 }
 
 // isSameValue reports whether a and b are equal, or are spellings of the same boolean.
