@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/internal/configfile"
@@ -38,6 +39,10 @@ func (a *app) readConfigFile(read func(file string) error) error {
 		return fmt.Errorf("Provided config file %s not existing or no read rights. Check the -c/--config-file parameter", file)
 	}
 	err := read(file)
+	if members := a.localMemberConfigFiles(); err != nil && file == "" && len(members) > 1 {
+		return fmt.Errorf("this machine has the files of several members (%s); name one with -c, or delete that of a removed member",
+			strings.Join(members, ", "))
+	}
 	if err != nil && file == "" {
 		return fmt.Errorf("no cluster found: set %s, name a file with -c or PATRONICTL_CONFIG_FILE, or run this as root or postgres "+
 			"on a machine with exactly one member (%w)", tokenVariable, err)
@@ -54,15 +59,18 @@ func (a *app) loadConfig(file, name string) (*config.Config, error) {
 // SoleLocalMemberConfigFile returns the configuration file of the only member on this machine, or "" if there is none
 // or several.
 func (e Env) SoleLocalMemberConfigFile() string {
+	if members := e.localMemberConfigFiles(); len(members) == 1 {
+		return members[0]
+	}
+	return ""
+}
+
+func (e Env) localMemberConfigFiles() []string {
 	members, _ := filepath.Glob(e.UserConfigGlob)
 	if len(members) == 0 {
 		members, _ = filepath.Glob(e.MemberConfigGlob) // unreadable directories are skipped
 	}
-	members = slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
-	if len(members) != 1 {
-		return ""
-	}
-	return members[0]
+	return slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
 }
 
 func fileExists(path string) bool {

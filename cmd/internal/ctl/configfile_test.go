@@ -58,5 +58,5 @@ func TestDefaultConfigFile(t *testing.T) {
 	require.Equal(t, "own", scope(nil))
 	require.NoError(t, os.RemoveAll(home+"/.config"))
 	write(dir+"/pg2.yml", "member")
-	require.Contains(t, scope(nil), "scope is missing", "which of two?")
+	require.Contains(t, scope(nil), dir+"/pg1.yml, "+dir+"/pg2.yml", "which of two?")
 }
