@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/pgregent/pgregent/internal/embedded"
@@ -59,6 +61,10 @@ func (m *machine) reviewEarlierJoin(ctx context.Context, o JoinOptions) error {
 		return err
 	}
 	cas, err := pki.Dir(c.PKI.Dir).LoadCACertificates()
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s belongs to a member whose files are missing (%w); mount its disk, or if that is lost, run `pgregent member "+
+			"remove %s` on another member, delete the configuration file, and repeat this command", m.configFile, err, c.Name)
+	}
 	if err != nil {
 		return err
 	}

@@ -58,4 +58,8 @@ func TestJoinAgain(t *testing.T) {
 	g.awaitNotes(pg2, "after")
 	require.Len(t, preservedFiles(pg2), 2)
 	require.FileExists(t, marker, "the data directory is kept")
+
+	pg2.Stop()
+	require.NoError(t, os.RemoveAll(pg2.Dir+"/pki"))
+	g.requireRefused(pg2, "whose files are missing", slices.Concat([]string{"join", g.Token}, pg2.Options())...)
 }
