@@ -111,6 +111,16 @@ func TestLeaderHandsOverToMemberWhoseSessionsWork(t *testing.T) {
 	})
 }
 
+// A leader whose existing sessions hang too serves nobody, so it neither waits as long nor queries its server before it hands over.
+func TestHungLeaderHandsOverSoon(t *testing.T) {
+	inProbedBubble(t, []string{"a", "b", "c"}, func(t *testing.T, b *bubble) {
+		old := b.leader()
+		old.failSessions(curableFault, false)
+		old.control.(*probedServer).hung.Store(true)
+		b.until("handed over", 25*time.Second, func() bool { return b.leader() != nil && b.leader() != old })
+	})
+}
+
 func TestFailingSessionsStopNothingWithoutACure(t *testing.T) {
 	everywhere := func(fault feature.SessionResult, isLockedOut bool) func(*bubble) {
 		return func(b *bubble) {

@@ -47,6 +47,7 @@ type demotionParams struct {
 	slotHandover     replication.SlotHandover
 	// unhealthyReason is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
 	unhealthyReason string
+	isHung          bool // the server answers no query, so the candidate's position cannot be checked
 }
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
@@ -60,6 +61,9 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	}
 	d.logicalSlotLSNs = n.slots.LogicalSlotTargets()
 	d.unhealthyReason = n.preferOtherLeaderReason()
+	if d.isHung = a.Force && !n.server.Responding && n.server.LockedOut == ""; d.isHung {
+		d.unhealthyReason = cmp.Or(d.unhealthyReason, "its PostgreSQL did not respond")
+	}
 	n.tasks.start(ctx, policy.TaskDemote, a.Target, func(ctx context.Context, _ *task) error {
 		return n.demote(ctx, d)
 	})
@@ -152,7 +156,10 @@ func (n *Node) prepareDemotion(ctx context.Context, d *demotionParams) error {
 		n.prepareProxiesForDemotion(ctx, d.target)
 	}
 	n.slots.AwaitCandidateSlots(ctx, d.targetMember, d.logicalSlotLSNs)
-	why := n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
+	var why error
+	if !d.isHung {
+		why = n.server.AwaitCandidateFlush(ctx, d.target) // Check before the checkpoint, which may be slow.
+	}
 	checkpointed := d.prepared && n.host.Now()-began <= maxCheckpointAge
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
 	if (why == nil || d.targetOptional) && d.unhealthyReason == "" && !checkpointed {

@@ -84,7 +84,7 @@ var (
 	PostgresUnresponsive = define("postgres_unresponsive", warning)
 
 	// The server cannot start a session or load PL/pgSQL for any client, although existing sessions may work. A standby
-	// leaves the read port, and a leader hands over or restarts after 40 s. CRITICAL on the leader.
+	// leaves the read port, and a leader hands over or restarts after 40 s, or 10 s if it hangs. CRITICAL on the leader.
 	// Remedy: Follow the remedy, which depends on the error.
 	NewSessionsFail = defineDegrading("new_sessions_fail", warning)
 

@@ -17,6 +17,8 @@ import (
 const (
 	// leaderSessionTimeout is how long new sessions must fail on the leader before it acts.
 	leaderSessionTimeout = 40 * time.Second
+	// hungLeaderSessionTimeout applies if the agent's own session hangs too, so that no client is likely to be served meanwhile.
+	hungLeaderSessionTimeout = 10 * time.Second
 	// standbySessionTimeout is shorter. If all members have the fault, as after the installation of a minor release, the
 	// standbys are then restarted in time for the leader to hand over to one of them.
 	standbySessionTimeout = 15 * time.Second
@@ -71,6 +73,8 @@ func sessionTimeout(v View, c Config) time.Duration {
 	switch {
 	case v.Server.Sessions.AgentOnly:
 		return max(c.Dynamic.PrimaryStartTimeout, leaderSessionTimeout)
+	case v.Lease.Open && !v.Server.Responsive && !v.Server.LockedOut.Applies() && v.Server.DownFor >= hungLeaderSessionTimeout:
+		return hungLeaderSessionTimeout
 	case v.Lease.Open:
 		return leaderSessionTimeout
 	}
