@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/postgres/local/internal/pgclient"
@@ -54,6 +55,29 @@ func TestCloneInFixedDirectories(t *testing.T) {
 		if fsutil.Exists(b.dir.Join(clone.InnerStagingDir)) || fsutil.Exists(b.dir.Join("of-the-first-copy")) ||
 			!fsutil.Exists(filepath.Join(wal, clone.InnerOldDir, "archive_status")) {
 			t.Error("old and new are mixed")
+		}
+	}
+}
+
+// pg_rewind deletes the contents that a reinitialization has kept inside a directory, so they are preserved first.
+func TestRewindPreservesEarlierCopy(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	b := newRig(t, "15", nil).follow(a)
+	b.proc.Stop(syscall.SIGINT)
+	a.sql("CREATE TABLE public.lost AS SELECT 1 AS i")
+	a.proc.Kill()
+	earlier := []string{filepath.Join(clone.InnerOldDir, "base", "1"), filepath.Join("pg_wal", clone.InnerOldDir, "segment")}
+	for _, path := range earlier {
+		a.must(os.MkdirAll(filepath.Dir(a.dir.Join(path)), 0o700))
+		a.must(os.WriteFile(a.dir.Join(path), []byte("old"), 0o600))
+	}
+	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
+	b.must(b.Promote(t.Context(), "", 0))
+	b.must(b.Checkpoint(t.Context()))
+	a.must(a.Rewind(t.Context(), b.source(), nil))
+	for _, path := range earlier {
+		if found, _ := filepath.Glob(filepath.Join(a.dir.StateDir, "rewound", "*", path)); len(found) != 1 {
+			t.Errorf("%s was not preserved", path)
 		}
 	}
 }

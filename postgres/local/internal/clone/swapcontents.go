@@ -14,8 +14,8 @@ import (
 )
 
 // If a directory cannot be renamed, because it is a mount point or its parent is not writable, its contents are swapped
-// instead. The new and old contents are kept in these subdirectories. Base backups, pg_rewind and pgBackRest skip names
-// that start with pgsql_tmp.
+// instead. The new and old contents are kept in these subdirectories. Base backups and pgBackRest skip names that start with
+// pgsql_tmp. pg_rewind skips them on its source, and deletes them on its target.
 const (
 	InnerStagingDir = "pgsql_tmp.pgregent-new"
 	InnerOldDir     = "pgsql_tmp.pgregent-old"

@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/internal/problemcode"
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
+	"github.com/pgregent/pgregent/postgres/local/internal/clone"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
 	"github.com/pgregent/pgregent/problem"
@@ -103,17 +105,44 @@ func (r *Rewinder) preserveFilesDuring(ctx context.Context, losses []lostFile, l
 	return replace()
 }
 
-// checkSpaceForLostFiles checks that the files to preserve fit into the state directory, except those that can be hard
-// links.
+// maxEarlierCopySize limits what addEarlierCopy may cause to be copied, because the member stays out of the cluster meanwhile.
+const maxEarlierCopySize = 4 << 30
+
+// addEarlierCopy adds to losses what the last reinitialization has kept inside directories that it could not rename. pg_rewind
+// deletes that, like every file that the source lacks. It is not worth preventing the rewind for.
+func (r *Rewinder) addEarlierCopy(ctx context.Context, losses []lostFile) []lostFile {
+	root, all := os.DirFS(r.dir.Path), slices.Clone(losses)
+	tablespaces, _ := fs.Glob(root, "pg_tblspc/*")
+	for _, dir := range append(tablespaces, ".", "pg_wal") {
+		_ = fs.WalkDir(root, filepath.Join(dir, clone.InnerOldDir), func(path string, e fs.DirEntry, err error) error {
+			if err == nil && e.Type().IsRegular() {
+				all = append(all, lostFile{path: path})
+			}
+			return nil
+		})
+	}
+	if len(all) > len(losses) && (r.bytesToCopy(all[len(losses):]) > maxEarlierCopySize || r.checkSpaceForLostFiles(all) != nil) {
+		r.log.WarnContext(ctx, "the rewind deletes data from before the last reinitialization, which is too large to preserve",
+			"directories", clone.InnerOldDir)
+		return losses
+	}
+	return all
+}
+
+// checkSpaceForLostFiles checks that the files to preserve fit into the state directory.
 func (r *Rewinder) checkSpaceForLostFiles(losses []lostFile) error {
+	return checkSpace(fsutil.NearestExistingDir(r.dir.StateDir), r.bytesToCopy(losses))
+}
+
+// bytesToCopy returns the size of the files to preserve, except those that can be hard links.
+func (r *Rewinder) bytesToCopy(losses []lostFile) (total int64) {
 	state := fsutil.NearestExistingDir(r.dir.StateDir)
-	var total int64
 	for _, l := range losses {
 		if path := r.dir.Join(l.path); l.truncated || atomicfile.OnDifferentFileSystems(path, state) {
 			total += fsutil.FileSize(path)
 		}
 	}
-	return checkSpace(state, total)
+	return total
 }
 
 func checkSpace(dir string, size int64) error {

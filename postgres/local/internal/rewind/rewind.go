@@ -143,6 +143,7 @@ func (r *Rewinder) Rewind(ctx context.Context, from postgres.Source, progress fu
 	if err != nil {
 		return err
 	}
+	losses = r.addEarlierCopy(ctx, losses)
 	return r.preserveFilesDuring(ctx, losses, logDir, func() error { return r.runRewind(ctx, from, c, progress) })
 }
 
