@@ -229,6 +229,7 @@ func remedy(advice forecast.Remedy) string {
 	for _, r := range []struct{ pattern, command string }{
 		{`pgregent resume`, "pause off"},
 		{`^repair (\w+);`, "repair $1"},
+		{`remove the tag nofailover from the configuration of (\w+),`, "tag $1 nofailover=false"},
 		{`-s failsafe_mode=false`, "failsafe off"},
 		{`pgregent failover --candidate (\w+) --force`, "failover $1"},
 		{`-s (synchronous_\w+=\w+)`, "set $1"},
