@@ -20,6 +20,29 @@ func (g *guide) runOn(m *initrig.Member, heading string, index int) {
 	g.run(step{m.Name, g.steps(heading)[index].words})
 }
 
+// TestShutDownCluster follows "Shut down the cluster" of docs/tasks/rolling-restart.md.
+func TestShutDownCluster(t *testing.T) {
+	g := newGuide(t, 3)
+	pg1, pg2, pg3 := g.Members[0], g.Members[1], g.Members[2]
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('before')")
+	for _, m := range []*initrig.Member{pg3, pg2, pg1} {
+		g.keepVote(m)
+	}
+	for _, m := range g.Members {
+		m.Stop()
+	}
+
+	for _, m := range []*initrig.Member{pg3, pg2, pg1} {
+		m.Start()
+	}
+	g.awaitWhole(3)
+	g.Exec("INSERT INTO t VALUES ('after')")
+	for _, m := range g.Members {
+		g.awaitNotes(m, "after before")
+	}
+}
+
 // TestRestoreWithEmbeddedDCS follows the point-in-time recovery of docs/tasks/restore.md, which stops all agents.
 func TestRestoreWithEmbeddedDCS(t *testing.T) {
 	g := newGuide(t, 3)
