@@ -149,9 +149,7 @@ func (s *Server) verifyCommitsWaitForStandby(ctx context.Context, watch *pgconn.
 		}
 	}()
 	err = terminateOnceInSyncRepWait(ctx, conn.PID(), watch, done)
-	if err != nil {
-		cancel()
-	}
+	cancel() // With commit_hold, the terminated session still waits for its standbys, which may be down.
 	<-done
 	if errors.Is(err, errSessionEnded) {
 		return fmt.Errorf("%w: %w", err, ended)
