@@ -152,8 +152,10 @@ func end(g *guardclient.Guard) {
 	_ = g.Stop(c, guardapi.ModeKill)
 	err := g.Shutdown(c)
 	_ = g.Close()
+	tick := time.NewTicker(time.Millisecond)
+	defer tick.Stop()
 	for err == nil && fence.Alive(s.PID) && c.Err() == nil {
-		time.Sleep(time.Millisecond)
+		<-tick.C
 	}
 }
 
