@@ -123,8 +123,12 @@ func TestRollingMinorUpgrade(t *testing.T) {
 	require.Contains(t, out, "new_binaries_installed")
 
 	untouched := []int{leader.PostmasterPID(), second.PostmasterPID()}
-	require.Equal(t, 3, strings.Count(runPgregent(t, leader, "restart", "--rolling", "--pending", "--dry-run"), "Would "))
 	_, errOut, err := tool("", rig.ProgramPath("pgregent"), "restart", "--rolling", "--pending", "--force", "-c", leader.ConfigFile)
+	require.Error(t, err)
+	require.Contains(t, errOut, "--accept restart_would_fail", "the plan finds the server that cannot start")
+	rolling := []string{"restart", "--rolling", "--pending", "--accept", "restart_would_fail"}
+	require.Equal(t, 3, strings.Count(runPgregent(t, leader, append(rolling, "--dry-run")...), "Would "))
+	_, errOut, err = tool("", rig.ProgramPath("pgregent"), append(rolling, "--force", "-c", leader.ConfigFile)...)
 	require.Error(t, err)
 	require.Contains(t, errOut, first.Name)
 	require.Equal(t, untouched, []int{leader.PostmasterPID(), second.PostmasterPID()})
@@ -139,10 +143,11 @@ func TestRollingMinorUpgrade(t *testing.T) {
 		return m.ReplicationState == "streaming" && !m.NewBinaries.Pending()
 	})
 	repaired := first.PostmasterPID()
-	// After a real upgrade, the started server has the installed version. The script achieves that by dropping its pretense.
-	const dropPretense = `sed -i '/^case/d' "$0"`
-	install(leader, newer, dropPretense)
-	install(second, newer, dropPretense)
+	// After a real upgrade, the started server has the installed version. The script achieves that by dropping its pretense,
+	// unless it only runs for a dry run in another directory.
+	for _, d := range []*rig.Node{leader, second} {
+		install(d, newer, `[ "$2" != `+d.DataDir+` ] || sed -i '/^case/d' "$0"`)
+	}
 	runPgregent(t, leader, "restart", "--rolling", "--pending", "--force", "--no-wait")
 	t.Log(list(t, leader))
 	rig.Eventually(t, 120*time.Second, "the rolling restart completes without the command", func() bool {
