@@ -214,8 +214,10 @@ func TestStoreRefusesHalf(t *testing.T) {
 				for _, n := range b.nodes {
 					n.store.Inject(c.fault, 0, c.calls...)
 				}
-				require.Zero(t, b.outage(time.Duration(c.ttl)*3*time.Second), b.status())
-				require.True(t, l == b.leader(), b.status())
+				for range c.ttl * 6 {
+					require.Zero(t, b.outage(500*time.Millisecond), b.status())
+					require.True(t, l == b.leader(), "health checks must pass throughout: %s", b.status())
+				}
 				b.thaw()
 				b.until("the cluster is healthy again", 90*time.Second, b.healthy)
 				require.True(t, l == b.leader(), b.status())

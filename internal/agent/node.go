@@ -177,7 +177,7 @@ func NewWithDeps(c Config, deps Deps) *Node {
 	n.slots = replication.NewSlots(serverEnv, n.lease, n.peers, n.archive)
 	n.walAvailability = replication.NewWALRemovalDetector(serverEnv)
 	n.replay = replication.NewReplayMonitor(serverEnv)
-	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, n.publisher.notifyLeaseDeadline)
+	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, n.onGrantsExtendedLease)
 
 	n.pageSender = prewarm.NewSender(serverEnv, deps.Peers)
 	n.pageLoader = prewarm.NewLoader(serverEnv)

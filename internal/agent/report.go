@@ -87,6 +87,15 @@ func (n *Node) Report() *api.Report {
 // Decisions returns the most recent decision records, oldest first.
 func (n *Node) Decisions() []api.DecisionRecord { return n.report.all() }
 
+// onGrantsExtendedLease publishes a later deadline at once. The cycle may hang on the DCS until after the previous one, and health
+// checks would fail meanwhile.
+func (n *Node) onGrantsExtendedLease(until time.Time) {
+	n.publisher.notifyLeaseDeadline(until)
+	if r := n.report.Load(); r.IsLeader && until.After(r.LeaderUntil) {
+		n.report.update(func(r *api.Report) { r.LeaderUntil = until })
+	}
+}
+
 // publishReport publishes the status that the REST API serves.
 func (n *Node) publishReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
