@@ -19,6 +19,7 @@ var evidence = map[string]string{
 	"cmd/internal/ctl/dcsrecover.go":                "the operator has named the members as lost",
 	"cmd/internal/embedded/server/join.go":          "another member has the name or the address",
 	"cmd/internal/setup/formerpeers.go":             "a cluster connects to this machine, which has no files of a member",
+	"cmd/internal/setup/join.go":                    "the member's directory is missing on its own machine",
 	"internal/agent/blocked.go":                     "the member has diverged and has not been rewound",
 	"internal/agent/bootstrap.go":                   "this member's bootstrap has failed",
 	"internal/agent/dataproblems.go":                "a rewind has failed, or a part of the data directory is missing",
