@@ -1,6 +1,7 @@
 package onewriter
 
 import (
+	"context"
 	"slices"
 	"syscall"
 	"testing"
@@ -34,12 +35,14 @@ func TestUnfencedLeaderLosesNoCommit(t *testing.T) {
 		return slices.ContainsFunc(c.OtherNodes(old), (*rig.Node).IsPrimary)
 	})
 	require.Greater(t, writer.AckedCount(), before)
-	rig.Eventually(t, time.Minute, "the old primary still runs, without standbys", func() bool {
-		var alone bool
-		const query = "SELECT NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM pg_stat_replication)"
-		require.NoError(t, session.QueryRow(t.Context(), query).Scan(&alone))
-		return alone
-	})
+	var isPrimary bool
+	require.NoError(t, session.QueryRow(t.Context(), "SELECT NOT pg_is_in_recovery()").Scan(&isPrimary))
+	require.True(t, isPrimary, "the old primary still runs")
+	// pg_stat_replication can still list a standby there, because a WAL sender that logs its disconnection waits for the guard.
+	patience, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	_, err = session.Exec(patience, "CREATE TABLE unreplicated ()")
+	require.ErrorIs(t, err, context.DeadlineExceeded, "no standby may acknowledge its commits")
 
 	old.KillMachine()
 	writer.AwaitLongestOutage(time.Now(), time.Minute)
