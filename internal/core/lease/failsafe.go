@@ -324,8 +324,8 @@ func (l *Lease) tallyVotes(b *Ballot, list FailsafeList) {
 			b.Have = append(b.Have, m)
 		}
 	}
-	// Safety: a quorum of votes overlaps every quorum of grants, whoever the candidate is. A marked list has no such quorum, and
-	// without a record the list is only a copy.
+	// Safety: a quorum of votes overlaps every quorum of grants, whoever the candidate is. That does not hold for a list with
+	// a Patroni member, whose quorum is one vote, and without a record the list may be outdated.
 	needsOwnVote := list.Has(l.id.Name) || list.HasPatroni || l.recordItem.Version == dcs.Absent || l.recordErr != nil
 	switch {
 	case len(list.Members) == 0:

@@ -17,7 +17,7 @@ import (
 const (
 	// leaderSessionTimeout is how long new sessions must fail on the leader before it acts.
 	leaderSessionTimeout = 40 * time.Second
-	// hungLeaderSessionTimeout applies if the agent's own session hangs too, so that no client is likely to be served meanwhile.
+	// hungLeaderSessionTimeout applies if the agent's own session hangs too. Clients' sessions then probably hang as well.
 	hungLeaderSessionTimeout = 10 * time.Second
 	// standbySessionTimeout is shorter. If all members have the fault, as after the installation of a minor release, the
 	// standbys are then restarted in time for the leader to hand over to one of them.

@@ -98,8 +98,8 @@ func ReplacedValueWarnings(d dynconfig.Dynamic) (warnings []string) {
 	return warnings
 }
 
-// InvalidProtectedValues returns the values that a change from before to after gives protected parameters, and that the members do not
-// accept. PostgreSQL never sees those, so no preflight check finds them.
+// InvalidProtectedValues returns the invalid values of protected parameters that are new in after. The members never pass such
+// a value to PostgreSQL, so no preflight check finds it.
 func InvalidProtectedValues(before, after map[string]any) (faults []dynconfig.InvalidValue) {
 	parameters := func(config map[string]any) map[string]string {
 		return formatParameters(configSection(configSection(config, "postgresql"), "parameters"))
