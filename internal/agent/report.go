@@ -343,13 +343,14 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Transition {
 func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision) {
 	record, _, _, _ := n.lease.Record()
 	n.eventLog.RecordCycle(ctx, journal.CycleSnapshot{
-		View:          v,
-		Config:        policy.Config{Dynamic: n.config.Dynamic},
-		Decision:      d,
-		LeaseRecord:   record,
-		ExitReason:    n.server.ExitCause(),
-		UnreadySlots:  n.slots.SlotsLostByPromotion(),
-		Subscriptions: api.SubscriptionNames(n.server.Subscriptions()),
-		CommitsWait:   n.syncRep.CommitsAreBlocked(),
+		View:           v,
+		Config:         policy.Config{Dynamic: n.config.Dynamic},
+		Decision:       d,
+		LeaseRecord:    record,
+		DCSUnreachable: n.store.IsUnreachable(),
+		ExitReason:     n.server.ExitCause(),
+		UnreadySlots:   n.slots.SlotsLostByPromotion(),
+		Subscriptions:  api.SubscriptionNames(n.server.Subscriptions()),
+		CommitsWait:    n.syncRep.CommitsAreBlocked(),
 	})
 }

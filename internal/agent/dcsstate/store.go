@@ -1,6 +1,7 @@
 package dcsstate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -102,6 +103,14 @@ func (s *Store) TryReuseLastRead() bool {
 	return true
 }
 
+// errNoTimeToRead takes the place of a read that a leader omits because its fence is due. It says nothing about the DCS.
+var errNoTimeToRead = errors.New("the DCS is not read until PostgreSQL has been fenced")
+
+// IsUnreachable reports whether the last read that was sent has failed.
+func (s *Store) IsUnreachable() bool {
+	return s.ReadErr != nil && !errors.Is(s.ReadErr, errNoTimeToRead)
+}
+
 // MarkOutdated records that the DCS may have changed since the last read, which must therefore not be reused.
 func (s *Store) MarkOutdated() { s.outdated = true }
 
@@ -124,7 +133,7 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		return snap, 0, false
 	}
 	if timeout <= 0 {
-		s.ReadErr = context.DeadlineExceeded
+		s.ReadErr = cmp.Or(s.ReadErr, errNoTimeToRead)
 		return snap, 0, false
 	}
 	if s.cacheAllowed && s.HasRead && s.ReadErr == nil {
@@ -148,14 +157,14 @@ func (s *Store) Refresh(ctx context.Context, timeout, fresh time.Duration) (snap
 		switch isUnsupported := errors.Is(err, versioned.ErrUnsupported); {
 		case isUnsupported && !errors.Is(s.ReadErr, versioned.ErrUnsupported):
 			s.Log.Error("DCS state has an unsupported format; treating the DCS as unreachable", "error", err)
-		case s.ReadErr == nil && ctx.Err() == nil:
+		case !s.IsUnreachable() && ctx.Err() == nil:
 			s.Log.Warn("DCS is unreachable", "condition", string(problemcode.DCSUnreachable), "cause", component.OneLine(err.Error()),
 				"remedy", "check the DCS servers, the network and this member's DCS credentials")
 		}
 		s.ReadErr, s.ReadRefused, s.Closed = err, s.Host.Now()-sent < fastRefusalThreshold, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false
 	}
-	if s.ReadErr != nil {
+	if s.IsUnreachable() {
 		s.Log.Info("DCS is reachable again")
 	}
 	if s.ReadErr != nil || !s.HasRead {

@@ -38,7 +38,7 @@ func (r *recorder) recordDCSOutage(m CycleSnapshot, now time.Time) {
 	if now.Sub(r.dcsFailedAt) > maxCycleGap {
 		r.endDCSOutage(r.dcsFailedAt)
 	}
-	if !m.Store.Failed {
+	if !m.DCSUnreachable {
 		r.endDCSOutage(now)
 		return
 	}

@@ -56,6 +56,8 @@ type CycleSnapshot struct {
 	Decision    policy.Decision
 	LeaseRecord lease.Record // the lease record as last read; zero if there is none
 	ExitReason  string       // why PostgreSQL exited, according to its log
+	// DCSUnreachable differs from Store.Failed, which is also set while the agent omits its reads.
+	DCSUnreachable bool
 	// CommitsWait reports whether the local primary lacks the synchronous standbys that its commits need.
 	CommitsWait bool
 	// UnreadySlots names the logical slots whose consumers would miss changes if this node were promoted now.
@@ -108,6 +110,10 @@ func (r *recorder) eventsForCycle(m CycleSnapshot) []events.Event {
 		r.emit(events.Event{At: m.wallTime, Kind: eventlog.StandbyCluster})
 	}
 	r.followsRemote = followsRemote
+	if followsRemote && r.acquisitionEvent != nil {
+		// A standby leader adopts the remote cluster's history, so it may discard the WAL that it had when it acquired the lease.
+		r.acquisitionEvent.Last.Complete, r.acquisitionEvent.Last.Lossless, r.leaderWALEnd = false, false, 0
+	}
 	r.rememberPatroniLeader(m)
 	if isSteadyState(m.Decision.Reason) {
 		// Any planned stop has not happened, because the member is in a steady state.
@@ -208,7 +214,7 @@ func (r *recorder) recordWritesStopped(m CycleSnapshot, c writeTransition) {
 	case c.exitedCleanly && !c.stopWasRequested:
 		e = events.Event{Reason: eventlog.ReasonShutDown, Detail: "PostgreSQL was stopped or restarted outside pgregent, for example with pg_ctl"}
 	}
-	if e.Reason == string(policy.ReasonDeadline) && m.Store.Failed {
+	if e.Reason == string(policy.ReasonDeadline) && m.DCSUnreachable {
 		e.Reason, e.Detail = string(policy.ReasonDCSUnreachable), "this node could not reach the DCS to renew its lease, so PostgreSQL was fenced"
 	}
 	e.Kind, e.Epoch = events.StoppedWrites, r.WritableEpoch

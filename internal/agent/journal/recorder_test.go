@@ -62,7 +62,7 @@ func TestDCSOutageExcludesStall(t *testing.T) {
 			var r recorder
 			for _, second := range c.failedAt {
 				m := cycleAt(second)
-				m.Store.Failed = true
+				m.DCSUnreachable = true
 				r.recordFailoverObstacles(m)
 			}
 			r.recordFailoverObstacles(cycleAt(c.succeededAt))

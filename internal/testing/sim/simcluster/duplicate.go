@@ -21,6 +21,9 @@ func duplicateCommand(a *arguments) {
 			n.disk = original.disk
 		}
 		n.stateFiles = maps.Clone(original.stateFiles)
+		// The copy of the event log describes the original's past. For the copy, a running primary has lost power just now.
+		n.truth.intervals = slices.Clone(original.truth.intervals)
+		n.endWritableInterval()
 	}
 	n.Start()
 }
