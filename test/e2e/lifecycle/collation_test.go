@@ -132,9 +132,7 @@ func TestOperatingSystemUpgrade(t *testing.T) {
 	out, _ := pg3.Command("switchover", "--candidate", "pg2", "--allow-collation-change", "--force") // Its result reports the stale catalog.
 	require.Same(t, pg2, c.AwaitHealthy(), out)
 	require.True(t, initrig.Await(func() bool { return c.passes(pg1, "/replica") && !c.passes(pg3, "/replica") }))
-	remedy := strings.Split(awaitFinding(pg2, "collation_version_stale").Remedy, "`")
-	c.Exec(remedy[1])
-	c.Exec(remedy[3])
+	require.NoError(t, runShell(pg2, "psql -X -v ON_ERROR_STOP=1", awaitFinding(pg2, "collation_version_stale").Action.Object))
 	c.upgrade(pg3)
 	c.AwaitHealthy()
 	require.True(t, initrig.Await(func() bool { return !strings.Contains(checkResult(pg2).Text(), "collation_version") }))
