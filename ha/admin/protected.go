@@ -255,8 +255,10 @@ func (c *Client) awaitProtectedOnAllMembers(ctx context.Context, generation uint
 				lagging = append(lagging, m.Name)
 				continue
 			}
-			if p := problem.Find(agent.ProblemDetails, problemcode.SettingsRejected); p.Cause != "" {
-				notes = append(notes, Progress{Member: m.Name, Message: m.Name + ": " + p.String(), Warning: true})
+			for _, p := range agent.ProblemDetails {
+				if p.Code == problemcode.SettingsRejected {
+					notes = append(notes, Progress{Member: m.Name, Message: m.Name + ": " + p.String(), Warning: true})
+				}
 			}
 			if m.PendingRestart {
 				notes = append(notes, Progress{Member: m.Name,

@@ -309,7 +309,7 @@ func (f *faultBed) upgrade(binDir string) {
 	// Debian 12's pgBackRest could not archive the WAL of the new version.
 	if version, _ := exec.Command("pgbackrest", "version").Output(); strings.HasPrefix(string(version), "pgBackRest 2.45") {
 		_, err := f.leader.Command("upgrade", "--to", "17", "--bin-dir", binDir, "--force")
-		require.ErrorContains(f.t, err, "make sure that its release supports PostgreSQL 17")
+		require.ErrorContains(f.t, err, "a release of pgBackRest that supports PostgreSQL 17")
 	}
 	f.installBackRest(os.Getenv("PGREGENT_PGBACKREST"))
 

@@ -54,8 +54,10 @@ func TestProtectedSettings(t *testing.T) {
 	}
 
 	t.Log("a library needs a restart, and a missing one is rejected")
-	require.Contains(t, mustEdit(pg2, "-p", "shared_preload_libraries=missing"), "pg2: invalid PostgreSQL settings")
-	require.Contains(t, mustEdit(pg2, "-p", "shared_preload_libraries=auto_explain"), "pg2 needs a restart")
+	rejections := mustEdit(pg2, "-p", "shared_preload_libraries=missing", "-p", "work_mem=much")
+	require.Contains(t, rejections, "pg2: the setting shared_preload_libraries was not applied")
+	require.Contains(t, rejections, "pg2: the setting work_mem was not applied")
+	require.Contains(t, mustEdit(pg2, "-p", "shared_preload_libraries=auto_explain", "-p", "work_mem=4MB"), "pg2 needs a restart")
 
 	t.Log("a member returns without its settings, and the DCS has older ones")
 	store := openDCS(t, pg1)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/internal/problemcode"
 	"github.com/pgregent/pgregent/test/internal/initrig"
 )
 
@@ -72,10 +73,7 @@ func TestMembersAreCompared(t *testing.T) {
 	out := await(check, "ALTER SYSTEM overrides the value of work_mem", true)
 	require.Contains(t, out, "no effect on max_connections")
 	require.NotContains(t, out, "restart_pending")
-	for _, remedy := range regexp.MustCompile("on pg1, run `(.*?)` and `(.*?)`").FindAllStringSubmatch(out, -1) {
-		c.Exec(remedy[1])
-		c.Exec(remedy[2])
-	}
+	followRemedy(pg1, remedyCase{code: problemcode.AlterSystemConflict})
 	await(check, anyDifference, false)
 
 	t.Log("a missing locale needs --allow-degraded")
