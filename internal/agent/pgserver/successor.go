@@ -12,10 +12,15 @@ import (
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/cluster"
 	"github.com/pgregent/pgregent/internal/core/policy"
-	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
+
+// candidateReplayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
+const candidateReplayTimeout = 5 * time.Second
+
+// maxPartialRecord is how much WAL that is not replayed may pass for the first pages of a record.
+const maxPartialRecord = 32 << 10
 
 // AwaitCandidateReplay returns nil once the candidate of a switchover has replayed, within policy.MaxReplayLag, all the WAL
 // that it had received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni
@@ -30,7 +35,7 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 		goal, received, firstReplayed wal.LSN
 		goalAt, receivedAt            time.Duration
 	)
-	sender, err := s.awaitSender(ctx, candidate, api.CandidateReplayTimeout, func(w postgres.Walsender, _ wal.LSN) bool {
+	sender, err := s.awaitSender(ctx, candidate, candidateReplayTimeout, func(w postgres.Walsender, _ wal.LSN) bool {
 		now := s.Host.Now()
 		firstReplayed = cmp.Or(firstReplayed, w.Replayed)
 		if w.Flushed != received {
@@ -41,7 +46,9 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 			goal = w.Flushed
 			goalAt = now
 		}
-		return goal != 0 && api.HasReplayCaughtUp(w.Replayed, goal)
+		// An idle primary can send the first pages of a record long before the rest. Any other stops at a page boundary only briefly.
+		endsInRecord := now-receivedAt > policy.MaxReplayLag && !received.IsRecordEnd() && received-w.Replayed <= maxPartialRecord
+		return goal != 0 && (w.Replayed >= goal || endsInRecord)
 	})
 	if !errors.Is(err, errSenderBehind) {
 		return err
@@ -91,7 +98,7 @@ func (e *replayLagError) Error() string {
 		e.sender.ApplicationName, e.sender.Flushed, e.sender.Replayed, remedy)
 }
 
-// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within api.CandidateReplayTimeout.
+// maxWaitsWithoutGain is how often in a row the candidate's backlog may fail to shrink within candidateReplayTimeout.
 const maxWaitsWithoutGain = 3
 
 // AwaitCandidateCatchUp is like AwaitCandidateReplay but keeps waiting while replay advances and its backlog shrinks.

@@ -78,3 +78,40 @@ func TestAwaitCandidateCatchUp(t *testing.T) {
 		})
 	}
 }
+
+// stuckPrimary is a primary whose standby b replays nothing. Its WAL reaches first, and last from the time at on.
+type stuckPrimary struct {
+	backloggedPrimary
+	first, last wal.LSN
+	at          time.Time
+}
+
+func (p *stuckPrimary) Observe(context.Context) postgres.Status {
+	sender := postgres.Walsender{ApplicationName: "b", Flushed: p.first, Replayed: 0x5280A70}
+	if time.Now().After(p.at) {
+		sender.Flushed = p.last
+	}
+	return postgres.Status{Current: sender.Flushed, Walsenders: []postgres.Walsender{sender}}
+}
+
+// Replay cannot reach a receive position that lies inside a record, but a page boundary need not lie inside one.
+func TestAwaitCandidateReplayAtPageBoundary(t *testing.T) {
+	for name, tc := range map[string]struct {
+		first, last wal.LSN
+		isBehind    bool
+	}{
+		"all is replayed":               {0x5280A70, 0x5280A70, false},
+		"the last record is incomplete": {0x5282000, 0x5282000, false},
+		"the rest follows at once":      {0x5282000, 0x5282028, true},
+		"more than one record":          {0x5382000, 0x5382000, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			env := component.Env{Host: sched.New(dcs.ProcessClock())}
+			primary := &stuckPrimary{first: tc.first, last: tc.last, at: time.Now().Add(200 * time.Millisecond)}
+			s := New(env, &dcsstate.Store{}, nil, NewController(env, primary), nil)
+			var err error
+			env.Host.Do(func() { err = s.AwaitCandidateReplay(t.Context(), "b") })
+			require.Equal(t, tc.isBehind, err != nil, "%s: %v", name, err)
+		})
+	}
+}
