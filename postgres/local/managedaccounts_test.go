@@ -4,6 +4,7 @@ package local
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -106,6 +107,28 @@ func TestManagedRolesAreRepaired(t *testing.T) {
 	}
 	require.Equal(t, "t", r.sql("SELECT rolpassword IS NULL FROM pg_authid WHERE rolname = current_user"))
 	require.NotContains(t, r.proc.Log(), "SCRAM-SHA-256$")
+}
+
+// TestRemedyOfImpossibleRewind applies the printed remedies. Nothing observes the server, which would repair the role first.
+func TestRemedyOfImpossibleRewind(t *testing.T) {
+	r, settings := newManagedPrimary(t)
+	settings.UseRewind = true
+	_, err := r.Configure(t.Context(), settings, postgres.RolePrimary, postgres.Upstream{})
+	r.must(err)
+	probe := func() feature.ProbeResult {
+		results := r.Probe(t.Context(), feature.ProbeOptions{Peers: []postgres.Source{r.source()}, Rewind: true})
+		i := slices.IndexFunc(results, func(p feature.ProbeResult) bool { return p.Kind == feature.ProbeRewind })
+		require.GreaterOrEqual(t, i, 0, "%+v", results)
+		return results[i]
+	}
+	for _, damage := range []string{"REVOKE CONNECT ON DATABASE postgres FROM PUBLIC, rewinder",
+		"REVOKE ALL ON FUNCTION pg_read_binary_file(text) FROM rewinder"} {
+		r.sql(damage)
+		failure := probe()
+		require.Equal(t, feature.ProbeFailed, failure.Outcome, damage)
+		r.sqlIn("postgres", failure.Action.Object)
+		require.Equal(t, feature.ProbePassed, probe().Outcome, damage)
+	}
 }
 
 // TestAgentDatabaseIsRestored applies the printed remedies. The clock stands still, so no periodic retry helps the agent.

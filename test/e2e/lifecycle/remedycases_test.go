@@ -82,7 +82,6 @@ var remedyCases = []remedyCase{
 	{code: problemcode.PathUnwritable, provoke: "chmod 400 $STANDBY_DATA/global/pg_filenode.map"},
 	{code: problemcode.PathUnwritable, variant: "missing", provoke: "rmdir $STANDBY_DATA/pg_snapshots"},
 	{code: problemcode.RestartWouldFail, provoke: "rm $STANDBY_DATA/pg_xact/*"},
-	{code: problemcode.RewindImpossible, provoke: `sql "REVOKE CONNECT ON DATABASE postgres FROM PUBLIC, rewinder"`},
 	{code: problemcode.RestartPending, provoke: "configure -p max_files_per_process=900"},
 	{code: problemcode.NoBackups, provoke: "mkdir repository", placeholders: []string{"REPOSITORY", "$PWD/repository --no-encryption --no-wait --force"}},
 	{code: problemcode.ArchivingOff, afterward: "pgregent backup run"}, // It follows from the previous case.
@@ -112,6 +111,7 @@ var remediesRunElsewhere = map[problem.Code]string{
 	problemcode.JobsWithheld:          "test/e2e/backups.TestRestoreDrillRunsNoJobs",
 	problemcode.SlotWithheld:          "test/e2e/backups.TestRestoreInPlaceWithholdsLogicalSlots",
 	problemcode.SessionRejected:       "postgres/local.TestAgentDatabaseIsRestored",
+	problemcode.RewindImpossible:      "postgres/local.TestRemedyOfImpossibleRewind",
 }
 
 // Reasons why no test runs a documented command.
