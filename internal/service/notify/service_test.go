@@ -453,6 +453,7 @@ func TestRejectedMessageDoesNotBlockLaterOnes(t *testing.T) {
 	})
 }
 
+//make:ci
 func TestOutboxIsBounded(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *testCluster) {
 		c.change(func() { c.failing["chat"] = errors.New("down") })

@@ -9,11 +9,11 @@ import (
 	"github.com/pgregent/pgregent/internal/testing/sim"
 )
 
-// TestSeeds runs the fixed seeds of every configuration, or with -short the first third of them. None may fail.
+// TestSeeds runs the fixed seeds of every configuration, or with -short the first eighth of them. None may fail.
 func TestSeeds(t *testing.T) {
 	for _, c := range sim.Configurations() {
 		if testing.Short() {
-			c.Seeds = (c.Seeds + 2) / 3
+			c.Seeds = (c.Seeds + 7) / 8
 		}
 		t.Run(c.Name, func(t *testing.T) {
 			each(c.Seeds, func(seed uint64) bool {

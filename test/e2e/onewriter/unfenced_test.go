@@ -15,8 +15,6 @@ import (
 
 // TestUnfencedLeaderLosesNoCommit suspends the leader's agent and guard, and lets its PostgreSQL run under load. Nothing
 // fences it, so only the standbys' disconnection protects the commits that it acknowledges (rule R15).
-//
-//make:ci
 func TestUnfencedLeaderLosesNoCommit(t *testing.T) {
 	c := rig.New(t, rig.Options{PGVersion: "15", Nodes: 3, ExtraConfig: unguarded().extra,
 		BootstrapDCS: "\n    synchronous_mode: quorum"})

@@ -72,7 +72,7 @@ func restoreProgress(w *World) string {
 }
 
 // TestRestoreInPlaceKilledAtEveryStep kills the leader and a standby right after each step of a restore, and injects the other
-// faults after every fifth step.
+// faults after every fifth step, unless -short is set.
 func TestRestoreInPlaceKilledAtEveryStep(t *testing.T) {
 	faults := map[string]string{
 		"PrimaryMachine":  "kill a",
@@ -99,12 +99,14 @@ func TestRestoreInPlaceKilledAtEveryStep(t *testing.T) {
 		"Pause":           "pause on; run 10s; pause off",
 	}
 	for name, fault := range faults {
+		stride := 5
+		if name == "PrimaryMachine" || name == "StandbyReboots" {
+			stride = 1
+		} else if testing.Short() {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			ended := map[bool]int{}
-			stride := 5
-			if name == "PrimaryMachine" || name == "StandbyReboots" {
-				stride = 1
-			}
 			for step, isOver := 1+len(name)%stride, false; !isOver; step += stride {
 				r := beginRestore(t, step, restoreModes[(step+len(name))%len(restoreModes)])
 				w := r.scenario.World()

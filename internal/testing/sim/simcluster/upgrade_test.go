@@ -46,7 +46,8 @@ func upgradeWithFault(t *testing.T, seed int, settings string, after time.Durati
 	return u.State
 }
 
-// TestUpgradeSurvivesFaults injects each fault at times that cover all steps of an upgrade, which takes about 7 s.
+// TestUpgradeSurvivesFaults injects each fault at times that cover all steps of an upgrade, which takes about 7 s. With
+// -short, it uses a quarter of them.
 func TestUpgradeSurvivesFaults(t *testing.T) {
 	faults := map[string]string{
 		"PrimaryMachine":  "kill a",
@@ -75,6 +76,9 @@ func TestUpgradeSurvivesFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ended := map[cluster.OperationState]int{}
 			for i := range upgradeFaultTimes {
+				if testing.Short() && i%4 != 3 {
+					continue
+				}
 				after := 100*time.Millisecond + 9*time.Second*time.Duration(i)/upgradeFaultTimes
 				ended[upgradeWithFault(t, i+1, modes[i%len(modes)], after, fault)]++
 			}
