@@ -68,6 +68,9 @@ type Config struct {
 type Keeper struct {
 	config Config
 	wake   chan struct{}
+	// started is closed when Start has returned, or should have. The REST API is up before that, so readers wait for it.
+	started     <-chan struct{}
+	markStarted func()
 
 	// busy is held while the settings are reconciled or updated, which can block. It guards the fields below it.
 	busy       parallel.Mutex
@@ -103,12 +106,14 @@ type observation struct {
 
 // NewKeeper returns a Keeper that has no settings until Start is called.
 func NewKeeper(c Config) *Keeper {
-	return &Keeper{config: c, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+	starting, markStarted := context.WithTimeout(context.Background(), 5*startTimeout)
+	return &Keeper{config: c, wake: make(chan struct{}, 1), changed: make(chan struct{}), started: starting.Done(), markStarted: markStarted}
 }
 
 // Start applies the saved settings. A member that has none first tries briefly to get them from the cluster. Start fails
 // only if a later release has saved them.
 func (k *Keeper) Start(ctx context.Context) error {
+	defer k.markStarted()
 	k.busy.Lock()
 	defer k.busy.Unlock()
 	saved, own, err := load(k.config.StateDir, k.config.Scope)
@@ -183,6 +188,7 @@ func (k *Keeper) Refresh() {
 
 // Current implements [Source].
 func (k *Keeper) Current() (Settings, <-chan struct{}) {
+	<-k.started
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.current, k.changed
