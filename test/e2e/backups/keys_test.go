@@ -104,6 +104,7 @@ func TestDCSBackupRevealsNoKey(t *testing.T) {
 	require.ErrorContains(t, err, "--key-file")
 	pg1.Run("dcs", "restore", file, "--force", "--key-file", keyFile)
 	pg1.Start()
+	pg1.AwaitValue("SELECT pg_is_in_recovery()::text", "false") // The restored keys look healthy before the agent has started.
 	c.AwaitHealthy()
 	require.Equal(t, key, strings.TrimSpace(c.run("backup", "key")))
 }
