@@ -103,7 +103,7 @@ func (s *Store) TryReuseLastRead() bool {
 	return true
 }
 
-// errNoTimeToRead takes the place of a read that a leader omits because its fence is due. It says nothing about the DCS.
+// errNoTimeToRead is the ReadErr of a leader that skips the read because it must fence PostgreSQL now. The DCS may be healthy.
 var errNoTimeToRead = errors.New("the DCS is not read until PostgreSQL has been fenced")
 
 // IsUnreachable reports whether the last read that was sent has failed.

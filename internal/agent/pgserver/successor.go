@@ -46,7 +46,8 @@ func (s *Server) AwaitCandidateReplay(ctx context.Context, candidate string) err
 			goal = w.Flushed
 			goalAt = now
 		}
-		// An idle primary can send the first pages of a record long before the rest. Any other stops at a page boundary only briefly.
+		// An idle primary can send the first pages of a record long before the rest, so replay cannot reach the received position.
+		// WAL also pauses briefly at a page boundary between complete records, so only a position that stays there counts.
 		endsInRecord := now-receivedAt > policy.MaxReplayLag && !received.IsRecordEnd() && received-w.Replayed <= maxPartialRecord
 		return goal != 0 && (w.Replayed >= goal || endsInRecord)
 	})

@@ -79,7 +79,7 @@ func TestAwaitCandidateCatchUp(t *testing.T) {
 	}
 }
 
-// stuckPrimary is a primary whose standby b replays nothing. Its WAL reaches first, and last from the time at on.
+// stuckPrimary is a primary whose standby b replays nothing. The end of its WAL moves from p.first to p.last at the time p.at.
 type stuckPrimary struct {
 	backloggedPrimary
 	first, last wal.LSN

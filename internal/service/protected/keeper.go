@@ -68,7 +68,8 @@ type Config struct {
 type Keeper struct {
 	config Config
 	wake   chan struct{}
-	// started is closed when Start has returned, or should have. The REST API is up before that, so readers wait for it.
+	// started is closed when Start returns, or five seconds after NewKeeper at the latest. Current and View wait for it,
+	// because the REST API already serves requests while the settings are being loaded.
 	started     <-chan struct{}
 	markStarted func()
 
