@@ -128,6 +128,9 @@ func withBackups(handle backupHandler) func(*API, *exchange) *textResponse {
 		if a.services.Backups == nil {
 			return &textResponse{http.StatusNotImplemented, "this member does not manage backups"}
 		}
+		if !a.awaitProtected() {
+			return x.refuse(errStarting)
+		}
 		x.suspendWriteDeadline()
 		result, err := handle(x.req.Context(), a.services.Backups, x)
 		x.extendWriteDeadline()

@@ -4,12 +4,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/pgregent/pgregent/internal/format/redact"
 	"github.com/pgregent/pgregent/internal/service/protected"
+	"github.com/pgregent/pgregent/internal/wire/api"
 )
 
 const protectedUnsupported = "The handler was created without the protected settings."
+
+var errStarting = &api.Refusal{Text: "the member is starting", Err: api.ErrUnavailable}
 
 var noProtectedSettings = &textResponse{http.StatusNotImplemented, "this member does not keep protected settings"}
 
@@ -49,8 +53,24 @@ func (a *API) authorizeProtected(x *exchange) *textResponse {
 		return &textResponse{http.StatusForbidden, "the protected settings need access control; set restapi.authentication on all members"}
 	case !x.maySeeSecrets():
 		return &textResponse{http.StatusForbidden, fmt.Sprintf("this request requires role admin; you have role %s", x.caller.role)}
+	case !a.awaitProtected():
+		return x.refuse(errStarting)
 	}
 	return nil
+}
+
+// awaitProtected waits briefly for the protected settings, and reports whether they are loaded. The API is served before
+// that, for as long as the member waits for the DCS, and must not answer that there are no backups or tokens.
+func (a *API) awaitProtected() bool {
+	if a.services.Protected == nil {
+		return true
+	}
+	select {
+	case <-a.services.Protected.Started():
+		return true
+	case <-time.After(2 * time.Second):
+		return false
+	}
 }
 
 // readProtected handles POST /protected.

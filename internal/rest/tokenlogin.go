@@ -24,6 +24,10 @@ func (a *API) authenticateToken(x *exchange) (hasToken bool) {
 	if !hasToken {
 		return false
 	}
+	if !a.awaitProtected() {
+		x.tokenRejection = &textResponse{http.StatusServiceUnavailable, errStarting.Text}
+		return true
+	}
 	reject := func(format string, args ...any) bool {
 		x.tokenRejection = &textResponse{http.StatusUnauthorized,
 			fmt.Sprintf("the API token %.8q ", id) + fmt.Sprintf(format, args...) + "; create another on a member"}

@@ -33,7 +33,7 @@ const (
 // getTopology handles GET /topology.
 func (a *API) getTopology(x *exchange) *textResponse {
 	if !hasTopology(x.report) {
-		return &textResponse{http.StatusServiceUnavailable, "the member is starting"}
+		return &textResponse{http.StatusServiceUnavailable, errStarting.Text}
 	}
 	if rejection := x.verifyProxyToken(); rejection != nil {
 		return rejection

@@ -13,11 +13,13 @@ import (
 	"github.com/pgregent/pgregent/internal/ops"
 	"github.com/pgregent/pgregent/internal/pg/feature"
 	"github.com/pgregent/pgregent/internal/pg/pghba"
+	"github.com/pgregent/pgregent/internal/pg/pgsettings"
 	"github.com/pgregent/pgregent/internal/rest"
 	"github.com/pgregent/pgregent/internal/service/protected"
 	"github.com/pgregent/pgregent/internal/wire/api"
 	"github.com/pgregent/pgregent/postgres/backup"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func changeProtectedSettings(c *client) {
@@ -83,8 +85,10 @@ func backUpAndRestore(c *client) {
 		requests = append(requests, request{202, "POST /copies", target}, request{202, "POST /restore-in-place", target})
 	}
 
+	keeper := protected.NewKeeper(protected.Config{StateDir: c.t.TempDir(), Apply: func(pgsettings.Overlay) {}, Report: func([]problem.Problem) {}})
+	require.NoError(c.t, keeper.Start(c.t.Context()))
 	faked := *c
-	faked.services = &rest.Services{Protected: new(protected.Keeper), Backups: fakeBackups{}, Copies: fakeCopies{}, HBA: fakeHBA{},
+	faked.services = &rest.Services{Protected: keeper, Backups: fakeBackups{}, Copies: fakeCopies{}, HBA: fakeHBA{},
 		InPlace: fakeInPlace{nodeaccess.Agent(c.cluster.Node("pg1"))}}
 	faked.services.Load = func(context.Context, io.Reader, feature.DumpLoadOptions) (feature.Loaded, error) {
 		return feature.Loaded{Database: "shop", Rows: map[string]int64{"public.orders": 1}}, nil

@@ -46,7 +46,6 @@ type Edit struct {
 
 // View returns the settings that are in effect on this member.
 func (k *Keeper) View() View {
-	<-k.started
 	local := pgsettings.Names(k.config.Local())
 	k.mu.Lock()
 	defer k.mu.Unlock()

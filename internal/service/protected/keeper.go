@@ -66,12 +66,9 @@ type Config struct {
 // and repairs the DCS if that has older ones. It makes no requests while nothing changes. See
 // docs/internals/design.md#protected-settings.
 type Keeper struct {
-	config Config
-	wake   chan struct{}
-	// started is closed when Start returns, or five seconds after NewKeeper at the latest. Current and View wait for it,
-	// because the REST API already serves requests while the settings are being loaded.
-	started     <-chan struct{}
-	markStarted func()
+	config  Config
+	wake    chan struct{}
+	started chan struct{}
 
 	// busy is held while the settings are reconciled or updated, which can block. It guards the fields below it.
 	busy       parallel.Mutex
@@ -107,14 +104,12 @@ type observation struct {
 
 // NewKeeper returns a Keeper that has no settings until Start is called.
 func NewKeeper(c Config) *Keeper {
-	starting, markStarted := context.WithTimeout(context.Background(), 5*startTimeout)
-	return &Keeper{config: c, wake: make(chan struct{}, 1), changed: make(chan struct{}), started: starting.Done(), markStarted: markStarted}
+	return &Keeper{config: c, wake: make(chan struct{}, 1), changed: make(chan struct{}), started: make(chan struct{})}
 }
 
 // Start applies the saved settings. A member that has none first tries briefly to get them from the cluster. Start fails
 // only if a later release has saved them.
 func (k *Keeper) Start(ctx context.Context) error {
-	defer k.markStarted()
 	k.busy.Lock()
 	defer k.busy.Unlock()
 	saved, own, err := load(k.config.StateDir, k.config.Scope)
@@ -140,8 +135,12 @@ func (k *Keeper) Start(ctx context.Context) error {
 		k.derive(ctx, startTimeout)
 	}
 	k.publish()
+	close(k.started)
 	return nil
 }
+
+// Started returns a channel that is closed when Start has succeeded. Until then, the absence of a setting means nothing.
+func (k *Keeper) Started() <-chan struct{} { return k.started }
 
 // Run keeps the settings up to date until ctx is done. Call it after Start.
 func (k *Keeper) Run(ctx context.Context) {
@@ -189,7 +188,6 @@ func (k *Keeper) Refresh() {
 
 // Current implements [Source].
 func (k *Keeper) Current() (Settings, <-chan struct{}) {
-	<-k.started
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.current, k.changed

@@ -201,7 +201,6 @@ func (m *testMember) newKeeper() *Keeper {
 			return err
 		},
 		Apply:  func(o pgsettings.Overlay) { m.locked(func() { m.applied = append(m.applied, o) }) },
-		Local:  func() postgres.Settings { return postgres.Settings{} },
 		Report: func(found []problem.Problem) { m.locked(func() { m.problems = found }) },
 	})
 }
@@ -563,22 +562,5 @@ func TestSeedAndImport(t *testing.T) {
 		require.ErrorContains(t, err, "scope")
 
 		require.ErrorIs(t, c.a.update(withCommand(strings.Repeat("x", maxDocumentSize))), api.ErrInvalid)
-	})
-}
-
-// The REST API serves requests before Start has returned. They must not be told that there are no settings.
-func TestReadersWaitForStart(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *testCluster) {
-		c.a.set("first")
-		c.a.stop()
-		keeper := c.a.newKeeper()
-		generations := make(chan uint64, 2)
-		go func() { s, _ := keeper.Current(); generations <- s.Generation }()
-		go func() { generations <- keeper.View().Generation }()
-		synctest.Wait()
-		require.NoError(t, keeper.Start(t.Context()))
-		require.NotZero(t, <-generations)
-		require.NotZero(t, <-generations)
-		require.Zero(t, c.a.newKeeper().View().Generation, "the wait ends without a start")
 	})
 }
