@@ -19,6 +19,7 @@ import (
 
 	"github.com/pgregent/pgregent/internal/sys/atomicfile"
 	"github.com/pgregent/pgregent/internal/sys/osproc"
+	"github.com/pgregent/pgregent/internal/testing/pgtest"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/local/internal/datadir"
 	"github.com/pgregent/pgregent/postgres/local/internal/fsutil"
@@ -119,6 +120,33 @@ func TestSameTimelineElsewhere(t *testing.T) {
 		if err != nil || info.Position.Timeline != 2 || info.ConflictingTimeline != at.other {
 			t.Errorf("%+v, %v; want the conflicting timeline %d", info, err, at.other)
 		}
+	}
+}
+
+// TestSameTimelineFromOneSecond checks the same for two restores that have ended within one second. Their timelines start with
+// identical checkpoints, like those of a server and of its copy.
+//
+//make:ci
+func TestSameTimelineFromOneSecond(t *testing.T) {
+	a := newRig(t, "15", nil).primary()
+	a.proc.Stop(syscall.SIGINT)
+	command, err := a.Command(t.Context(), postgres.RolePrimary)
+	a.must(err)
+	a.must(os.WriteFile(a.dir.Join("recovery.signal"), nil, 0o600))
+	a.must(fsutil.AppendText(a.dir.Join("postgresql.auto.conf"), "restore_command = 'false'\n"))
+	a.proc = pgtest.Start(t, command)
+	a.until("the recovery has ended", func(s postgres.Status) bool { return s.Role == postgres.RolePrimary && s.Timeline == 2 })
+	a.proc.Stop(syscall.SIGINT)
+	twin := newRig(t, "15", nil)
+	a.must(exec.CommandContext(t.Context(), "cp", "-aT", a.dir.Path, twin.dir.Path).Run())
+	for _, r := range []*rig{a, twin} {
+		r.start(postgres.RolePrimary, with(r.settings(), "wal_keep_size", "1GB"), postgres.Upstream{})
+		r.sql("CREATE TABLE public.t ()")
+	}
+	for source, want := range map[*rig]wal.Timeline{a: 2, twin: 0} {
+		info, err := twin.Identify(t.Context(), source.source())
+		require.NoError(t, err)
+		require.Equal(t, want, info.ConflictingTimeline)
 	}
 }
 

@@ -125,7 +125,7 @@ func (in *Inspector) identify(ctx context.Context, from postgres.Source, wait ti
 			return info, err
 		}
 	}
-	info.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, info.History)
+	info.ConflictingTimeline, err = in.conflictingTimeline(ctx, from, info)
 	if err == nil {
 		return info, nil
 	}

@@ -14,6 +14,7 @@ const (
 	xlogSwitch          = 0x40
 	xlogParameterChange = 0x60
 	xlogRestorePoint    = 0x70
+	xlogEndOfRecovery   = 0x90
 
 	managerTransaction = 1
 	xactCommit         = 0x00
@@ -69,6 +70,13 @@ type Record struct {
 
 func (r Record) is(manager, kind byte) bool {
 	return r.content[managerOffset] == manager && r.content[infoOffset]&0xF0 == kind
+}
+
+// IsEndOfRecovery reports whether the bytes end with the header of the record that a promotion writes. They need to hold only
+// the last eight bytes of the header, which are always on one page.
+func IsEndOfRecovery(header []byte) bool {
+	tail := header[len(header)-(headerSize-infoOffset):]
+	return tail[managerOffset-infoOffset] == managerXLog && tail[0]&0xF0 == xlogEndOfRecovery
 }
 
 // dataOffset returns where the main data begins in a record that refers to no blocks.
@@ -135,6 +143,12 @@ type Completion struct {
 	Committed bool
 	// MayDropTable is false if the transaction has not dropped a permanent or unlogged relation that has files.
 	MayDropTable bool
+}
+
+// IsCompletion reports whether the record is a commit or an abort.
+func (r Record) IsCompletion() bool {
+	_, ok := r.Completion(0)
+	return ok
 }
 
 // Completion decodes a commit or an abort in the WAL of the given major version.
