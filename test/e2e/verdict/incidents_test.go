@@ -205,7 +205,7 @@ func adoptAgedServer(b *testbed) error {
 	old := &initrig.Member{Dir: filepath.Join(b.RootDir, "old"), PGPort: postgrestest.FreePort(&b.t)}
 	require.NoError(b.t, os.Mkdir(old.Dir, 0o700))
 	b.t.Cleanup(func() { _ = b.shell(old, "pg_ctl stop --mode immediate", "") }) // in case it is not adopted
-	err := b.shell(old, `initdb -N -k -U postgres
+	err := b.shell(old, `initdb -N -k -U postgres --auth-local=peer --auth-host=scram-sha-256
 		printf "wal_level = logical\nunix_socket_directories = '$PWD'\n" >> data/postgresql.conf
 		pg_ctl -l log start
 		psql -U postgres -c "SELECT pg_create_logical_replication_slot('stale', 'pgoutput')"
