@@ -78,7 +78,7 @@ func (e *evaluation) checkDCSVoters() {
 		}
 		e.addAction(problemcode.DCSVoterUnreachable, name, cause, remedy)
 	}
-	if e.dcsToleratesNoVoterLoss() {
+	if e.dcsToleratesNoVoterLoss() && !e.isDCSOutage() { // The last copy may predate a member's vote.
 		e.addAction(problemcode.DCSTooFewVoters, "",
 			"the embedded DCS stops if "+strings.Join(voters.Names, " or ")+" fails, and writes then need an operator",
 			problem.Action{Kind: actionkind.AddMember, After: ", or a witness, until the DCS runs on three machines"})

@@ -232,6 +232,10 @@ var evaluateTests = []evaluateTest{
 		f.DCSErr, f.Copy = errRefused, &rest.DCSSnapshot{By: "pg1", Stale: true}
 		f.pg2.Status.Pgregent.DCSReadError = "timeout"
 	}, Critical, "dcs_unreachable"},
+	{"DCS outage, and a copy from before the third vote", func(f *fixture) {
+		f.DCSErr, f.Copy = errRefused, &rest.DCSSnapshot{By: "pg1", Stale: true}
+		f.keys["dcs_voters"] = `{"voters":["pg1","pg2"]}`
+	}, Critical, "dcs_unreachable"},
 	{"a member has waited for the DCS since it started", func(f *fixture) {
 		f.DCSErr, f.keys, f.Members = errRefused, nil, f.Members[1:2]
 		f.pg2.Status.Pgregent.DCSReadError = "timeout"
