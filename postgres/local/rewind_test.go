@@ -182,7 +182,7 @@ func TestSeveralHosts(t *testing.T) {
 
 // TestRewindImpossible checks that an impossible rewind is reported and leaves the directory unchanged.
 func TestRewindImpossible(t *testing.T) {
-	a := newRig(t, "15", nil)
+	a := newRig(t, "15", func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "no-data-checksums") })
 	a.must(a.Initdb(t.Context(), nil))
 	s := a.settings()
 	s.Parameters["wal_log_hints"] = "off"
