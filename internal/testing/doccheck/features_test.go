@@ -14,7 +14,7 @@ import (
 func TestControllerLinksOnlyItsFeatures(t *testing.T) {
 	const local = modulePath + "/postgres/local"
 	implementations := map[string][]string{
-		local + "/restore": {"copies", "walrecord"},
+		local + "/restore": {"copies"},
 		local + "/upgrade": {"upgrade"},
 		local + "/prewarm": {"prewarm"},
 		local + "/probe":   {"probe", "indicators", "verify"},

@@ -1,4 +1,4 @@
-// Package walrecord reads the records of WAL segments, and decodes the few kinds that matter to a restore. The format is that of
+// Package walrecord reads the records of WAL segments, and decodes the few kinds that pgregent needs. The format is that of
 // xlogrecord.h and xlog_internal.h in the PostgreSQL source, which is the same in all supported versions.
 //
 // Unlike pg_waldump, a Reader follows timeline switches, needs only a few segments at a time, and does not depend on the
