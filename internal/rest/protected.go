@@ -59,8 +59,8 @@ func (a *API) authorizeProtected(x *exchange) *textResponse {
 	return nil
 }
 
-// awaitProtected waits briefly for the protected settings, and reports whether they are loaded. The API is served before
-// that, for as long as the member waits for the DCS, and must not answer that there are no backups or tokens.
+// awaitProtected waits briefly for the protected settings, and reports whether they are loaded. A starting member serves the
+// API while it still waits for the DCS. Without the settings, it would wrongly answer that there are no backups or tokens.
 func (a *API) awaitProtected() bool {
 	if a.services.Protected == nil {
 		return true

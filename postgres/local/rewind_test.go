@@ -123,8 +123,8 @@ func TestSameTimelineElsewhere(t *testing.T) {
 	}
 }
 
-// TestSameTimelineFromOneSecond checks the same for two restores that have ended within one second. Their timelines start with
-// identical checkpoints, like those of a server and of its copy.
+// TestSameTimelineFromOneSecond checks that two restores are told apart although they have ended in the same second, and so begin
+// their timelines with identical checkpoints (hazard B10). The test gets such checkpoints by copying a restored server.
 //
 //make:ci
 func TestSameTimelineFromOneSecond(t *testing.T) {

@@ -139,7 +139,7 @@ func (k *Keeper) Start(ctx context.Context) error {
 	return nil
 }
 
-// Started returns a channel that is closed when Start has succeeded. Until then, the absence of a setting means nothing.
+// Started returns a channel that is closed when Start has succeeded. Until then, the settings are empty because they are not loaded.
 func (k *Keeper) Started() <-chan struct{} { return k.started }
 
 // Run keeps the settings up to date until ctx is done. Call it after Start.

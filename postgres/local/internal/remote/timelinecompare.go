@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// maxCommitSearch limits how far into a timeline laterRecord reads.
+// maxCommitSearch is how many bytes of a timeline are searched for its first commit, so that a bulk load cannot stall a probe.
 const maxCommitSearch = 64 << 20
 
 // conflictingTimeline computes postgres.TimelineInfo.ConflictingTimeline. It compares the WAL of the newest timeline that starts
@@ -79,8 +79,9 @@ func (in *Inspector) isSameTimeline(ctx context.Context, from postgres.Source, s
 	return same, err
 }
 
-// laterRecord returns the position of the first local commit or abort between start and end, because its time is in microseconds.
-// If there is none, it returns that of the last record. A checkpoint there shows whether the source has completed transactions.
+// laterRecord returns the position of the local record between start and end that best identifies the timeline. That is the first
+// commit or abort, whose time is in microseconds, or else the last record. On a stopped server, the last one is a checkpoint with
+// the next transaction ID, so it differs from the source's if only the source has committed.
 func (in *Inspector) laterRecord(start wal.Position, end wal.LSN, segment uint64) wal.Position {
 	reader := walrecord.NewReader(start.LSN, min(end, start.LSN+maxCommitSearch), segment, func(at wal.LSN) (string, error) {
 		return in.dir.WALFile(start.Timeline.SegmentName(at, segment)), nil
