@@ -132,16 +132,21 @@ func TestPrivilegedAddresses(t *testing.T) {
 	requireKept(t, "a paused primary needs no agent")
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	requireRemoved(t, time.Second, "agent and server have exited")
+	endAbandoned(t, dir)
+}
 
-	next, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
+// endAbandoned stops a guard whose agent has disconnected. It would keep removing the addresses of later tests.
+func endAbandoned(t *testing.T, dir string) {
+	t.Helper()
+	g, err := guardclient.Open(ctx(t), guardclient.Config{Dir: dir})
 	require.NoError(t, err)
-	end(next)
+	end(g)
 }
 
 // During a switchover the agent keeps the addresses until the next primary announces them. The guard removes them if
 // the agent hangs or a replica starts.
 func TestPrivilegedAddressesInASwitchover(t *testing.T) {
-	g, _, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
+	g, dir, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
 	startPrimary(t, g, 1)
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 	requireKept(t, "the next primary may not have them yet")
@@ -159,6 +164,7 @@ func TestPrivilegedAddressesInASwitchover(t *testing.T) {
 	addAll(t)
 	require.NoError(t, g.Close())
 	requireRemoved(t, time.Second, "a stalled agent added them and was then killed")
+	endAbandoned(t, dir)
 }
 
 // A callback that was late adds the addresses after the guard has removed them for a lapsed read lease.
