@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/core/lease"
+	"github.com/pgregent/pgregent/internal/sys/parallel"
 	"github.com/pgregent/pgregent/internal/testing/fakepg"
 )
 
@@ -49,7 +50,7 @@ func (s *watchCacheStore) Watch(ctx context.Context, keys ...string) (<-chan str
 		defer close(notified)
 		for range events {
 			if s.old.Load() == nil {
-				notified <- struct{}{}
+				parallel.Notify(notified)
 			}
 		}
 	}()
