@@ -449,6 +449,7 @@ func TestRejectedMessageDoesNotBlockLaterOnes(t *testing.T) {
 		c.change(func() { c.failing["chat"] = errRejected })
 		c.elect("a")
 		c.change(func() { c.failing["chat"] = nil })
+		c.pass(2 * holdTime) // The finding is delivered, and the next evaluation lacks it.
 		c.expect("a finding notification_failed [a]", "a cleared notification_failed [a]")
 	})
 }
