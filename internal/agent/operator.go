@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/internal/agent/sched"
 	"github.com/pgregent/pgregent/internal/core/cluster"
 	"github.com/pgregent/pgregent/internal/core/lease"
@@ -133,7 +134,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.ReadErr != nil:
-		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ReadErrorText()}
+		return &api.Refusal{Text: "can not reinitialize without reading the DCS: " + component.OneLine(n.store.ReadErr.Error())}
 	case blocked != "":
 		return &api.Refusal{Text: "can not reinitialize: " + blocked}
 	case n.lineage.Superseded && n.server.Data == postgres.DataReady:

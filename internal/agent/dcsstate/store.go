@@ -180,9 +180,9 @@ func (s *Store) canUseCachedSnapshot(snap dcs.Snapshot) bool {
 	return s.checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
 
-// ReadErrorText returns the error of the last read on one line, or "".
+// ReadErrorText returns the error of the last read that was sent, on one line, or "".
 func (s *Store) ReadErrorText() string {
-	if s.ReadErr == nil {
+	if !s.IsUnreachable() {
 		return ""
 	}
 	return component.OneLine(s.ReadErr.Error())

@@ -49,3 +49,15 @@ func TestReuseLastRead(t *testing.T) {
 		})
 	}
 }
+
+// A leader omits its reads while it fences PostgreSQL. That must neither be reported as a fault of the DCS, nor hide one.
+func TestOmittedReadKeepsTheLastError(t *testing.T) {
+	for before, want := range map[error]string{nil: "", context.DeadlineExceeded: "context deadline exceeded"} {
+		s := New(component.NewEnv(component.Identity{Name: "a"}, &manualHost{}, slog.New(slog.DiscardHandler), nil), nil, nil, nil)
+		s.ReadErr = before
+		_, _, hasRead := s.Refresh(t.Context(), 0, 0)
+		require.False(t, hasRead)
+		require.Error(t, s.ReadErr, "the last content is not current")
+		require.Equal(t, want, s.ReadErrorText())
+	}
+}
