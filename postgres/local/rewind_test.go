@@ -141,8 +141,15 @@ func TestSameTimelineFromOneSecond(t *testing.T) {
 	a.must(exec.CommandContext(t.Context(), "cp", "-aT", a.dir.Path, twin.dir.Path).Run())
 	for _, r := range []*rig{a, twin} {
 		r.start(postgres.RolePrimary, with(r.settings(), "wal_keep_size", "1GB"), postgres.Upstream{})
-		r.sql("CREATE TABLE public.t ()")
 	}
+	a.sql("CREATE TABLE public.t ()")
+	twin.proc.Stop(syscall.SIGINT)
+	info, err := twin.Identify(t.Context(), a.source())
+	require.NoError(t, err)
+	require.EqualValues(t, 2, info.ConflictingTimeline, "only the source has committed")
+
+	twin.start(postgres.RolePrimary, with(twin.settings(), "wal_keep_size", "1GB"), postgres.Upstream{})
+	twin.sql("CREATE TABLE public.t ()")
 	for source, want := range map[*rig]wal.Timeline{a: 2, twin: 0} {
 		info, err := twin.Identify(t.Context(), source.source())
 		require.NoError(t, err)
