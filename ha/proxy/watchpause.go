@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"context"
-	"sync"
 
 	"github.com/pgregent/pgregent/internal/sys/osproc"
 	"github.com/pgregent/pgregent/internal/wire/topology"
@@ -16,7 +15,7 @@ type announcements struct {
 
 type announcement struct {
 	id          string
-	acknowledge func() // starts the request on its first call, and does not wait for it
+	acknowledge func(id string) // starts a request to the URL of this announcement, and does not wait for it
 }
 
 // SetPaused says whether the program has no open transaction on the primary, and holds new ones. While it does, the Watcher
@@ -44,7 +43,7 @@ func (w *Watcher) setReady(a *announcements, isReady bool) {
 // recordAnnouncements records what the member at url announces in s. The caller holds w.mu.
 func (w *Watcher) recordAnnouncements(ctx context.Context, url string, s topology.Snapshot) {
 	acknowledge := func(id string) {
-		w.running.Go(func() { _, _ = w.checkIn(ctx, url, id) }) // After an error, the leader waits for its timeout.
+		w.running.Go(func() { _, _ = w.checkIn(ctx, url, id) }) // After an error, checkInDuring repeats it.
 	}
 	for a, id := range map[*announcements]string{&w.cutovers: s.Cutover, &w.preparations: s.Preparation} {
 		if a.record(url, id, acknowledge) {
@@ -65,15 +64,20 @@ func (a *announcements) record(url, id string, acknowledge func(id string)) bool
 	if a.byURL == nil {
 		a.byURL = map[string]announcement{}
 	}
-	a.byURL[url] = announcement{id, sync.OnceFunc(func() { acknowledge(id) })}
+	a.byURL[url] = announcement{id, acknowledge}
 	a.acknowledgeIfReady()
 	return true
 }
 
+// acknowledgeIfReady acknowledges every announcement at every URL that has one. The leader waits for each of its streams, and a
+// URL that is a load balancer may pass the request to another member than the stream.
 func (a *announcements) acknowledgeIfReady() {
-	for _, one := range a.byURL {
-		if a.isReady {
-			one.acknowledge()
+	if !a.isReady {
+		return
+	}
+	for _, to := range a.byURL {
+		for _, one := range a.byURL {
+			to.acknowledge(one.id)
 		}
 	}
 }
@@ -82,11 +86,15 @@ func (a *announcements) acknowledgeIfReady() {
 func (w *Watcher) checkInDuring(ctx context.Context, a *announcements, url, id string) {
 	for osproc.Sleep(ctx, topology.PrepareCheckInInterval) == nil {
 		w.mu.Lock()
-		isOver := a.byURL[url].id != id
+		isOver, isReady := a.byURL[url].id != id, a.isReady
 		w.mu.Unlock()
-		if isOver {
+		switch {
+		case isOver:
 			return
+		case isReady:
+			_, _ = w.checkIn(ctx, url, id)
+		default:
+			_, _ = w.checkIn(ctx, url, "")
 		}
-		_, _ = w.checkIn(ctx, url, "")
 	}
 }

@@ -2,6 +2,7 @@ package proxy_test
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -95,4 +96,47 @@ func TestPreparation(t *testing.T) {
 		topology.CheckInInterval/2, time.Millisecond)
 	w.SetPrepared(true)
 	require.Eventually(t, func() bool { return len(m.proxies.Unconfirmed(1, time.Hour)) == 0 }, time.Minute, time.Millisecond)
+}
+
+// A load balancer, such as a Kubernetes Service, can pass a stream to the leader and the acknowledgment to another member.
+func TestAcknowledgmentBehindALoadBalancer(t *testing.T) {
+	t.Parallel()
+	m, _, token := startWithToken(t)
+	balancer := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if !req.URL.Query().Has(topology.ParamPaused) {
+			m.server.Config.Handler.ServeHTTP(w, req)
+		}
+	}))
+	balancer.TLS = m.server.TLS
+	balancer.StartTLS()
+	t.Cleanup(balancer.Close)
+	token.Servers = []string{balancer.Listener.Addr().String()}
+	w := watch(t, proxy.WatchConfig{Token: token.Encode(), HasPool: true})
+	require.Eventually(t, func() bool { return m.streams.Load() == 2 }, time.Minute, time.Millisecond)
+	w.SetPrepared(true)
+	w.SetPaused(true)
+
+	m.republish(func(r *api.Report) { r.Preparation.ID = 1 })
+	m.awaitConfirmation(1)
+	m.republish(func(r *api.Report) { r.Preparation.ID, r.Cutover = 0, 2 })
+	m.awaitConfirmation(2)
+}
+
+func TestLostAcknowledgmentIsRepeated(t *testing.T) {
+	t.Parallel()
+	m, _, token := startWithToken(t)
+	w := watch(t, proxy.WatchConfig{Token: token.Encode(), HasPool: true})
+	awaitTopology(t, w, primaryIs("pg1"))
+	w.SetPrepared(true)
+	m.losesAcknowledgment.Store(true)
+	m.republish(func(r *api.Report) { r.Preparation.ID = 1 })
+	m.awaitConfirmation(1)
+	require.False(t, m.losesAcknowledgment.Load())
+}
+
+func (m *scriptedMember) awaitConfirmation(announcement int) {
+	m.t.Helper()
+	isConfirmed := func() bool { return len(m.proxies.Unconfirmed(announcement, time.Hour)) == 0 }
+	require.Eventually(m.t, isConfirmed, topology.CheckInInterval/2, time.Millisecond)
+	require.NotEmpty(m.t, m.proxies.List())
 }

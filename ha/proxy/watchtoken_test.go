@@ -58,8 +58,9 @@ type scriptedMember struct {
 	api    *rest.API
 	server *httptest.Server
 
-	address      string // of its PostgreSQL server, if that is not its name
-	healthChecks atomic.Int32
+	address               string // of its PostgreSQL server, if that is not its name
+	healthChecks, streams atomic.Int32
+	losesAcknowledgment   atomic.Bool // only the next one
 
 	mu       sync.Mutex
 	report   *api.Report
@@ -84,6 +85,14 @@ func startScriptedMember(t *testing.T, store dcs.Store, id pki.Identity, secrets
 	mux.HandleFunc("/primary", func(w http.ResponseWriter, req *http.Request) {
 		m.healthChecks.Add(1)
 		m.api.ServeHTTP(w, req)
+	})
+	mux.HandleFunc(topology.Path, func(w http.ResponseWriter, req *http.Request) {
+		if req.Header.Get("Accept") == topology.ContentType {
+			m.streams.Add(1)
+		}
+		if req.URL.Query().Get(topology.ParamPaused) == "" || !m.losesAcknowledgment.Swap(false) {
+			m.api.ServeHTTP(w, req)
+		}
 	})
 	mux.Handle(join.PathPrefix, join.NewHandler(join.ServerConfig{Dir: dir}))
 	m.server = httptest.NewUnstartedServer(mux)
