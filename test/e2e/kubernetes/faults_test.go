@@ -51,7 +51,8 @@ var faults = []struct {
 	}},
 	{"forced deletion", func(f fault) {
 		f.kubectl("delete", "pod", f.name, "--force")
-		f.awaitSuccessor()
+		// If the new Pod runs before the lease has expired, and has the most WAL, it resumes on the same timeline.
+		require.NotEqual(f, f.containerID, f.leader().containerID)
 	}},
 	{"forced deletion without a kubelet", func(f fault) {
 		f.lab("stop", f.node, "kubelet")
