@@ -69,8 +69,8 @@ func (a *announcements) record(url, id string, acknowledge func(id string)) bool
 	return true
 }
 
-// acknowledgeIfReady acknowledges every announcement at every URL that has one. The leader waits for each of its streams, and a
-// URL that is a load balancer may pass the request to another member than the stream.
+// acknowledgeIfReady sends each announcement's acknowledgment to all URLs that have announced one, not only to its own. The leader
+// needs one for each stream. If a stream comes through a load balancer, a request to that URL may reach a different member.
 func (a *announcements) acknowledgeIfReady() {
 	if !a.isReady {
 		return
@@ -82,7 +82,8 @@ func (a *announcements) acknowledgeIfReady() {
 	}
 }
 
-// checkInDuring shows the member at url that this program is alive, and how far it is, until an announcement has ended.
+// checkInDuring shows the member at url that this program is alive, and how far it is, until an announcement has ended. Once the
+// program is ready, each check-in repeats the acknowledgment, in case the first was lost.
 func (w *Watcher) checkInDuring(ctx context.Context, a *announcements, url, id string) {
 	for osproc.Sleep(ctx, topology.PrepareCheckInInterval) == nil {
 		w.mu.Lock()

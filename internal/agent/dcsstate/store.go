@@ -180,7 +180,7 @@ func (s *Store) canUseCachedSnapshot(snap dcs.Snapshot) bool {
 	return s.checkFormat(snap) == nil && !s.Tracker.needsRepair(snap) && !s.needsRoster(snap)
 }
 
-// ReadErrorText returns the error of the last read that was sent, on one line, or "".
+// ReadErrorText returns on one line why the DCS is unreachable, or "" if it is not. A read that was skipped is no failure.
 func (s *Store) ReadErrorText() string {
 	if !s.IsUnreachable() {
 		return ""

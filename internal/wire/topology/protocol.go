@@ -43,8 +43,8 @@ const (
 // A proxy that keeps sessions, or has a connection pool, sets ParamPool in the request for a stream. When it has paused its clients for a
 // cutover, it checks in with the Snapshot.Cutover of that stream in ParamPaused. The leader waits for that for at most PauseTimeout.
 //
-// It acknowledges a Snapshot.Preparation in the same way, and checks in every PrepareCheckInInterval until then. The leader waits for at
-// most PrepareTimeout, or longer if an operator has asked for the cutover, but not for a proxy that has been silent for PauseTimeout.
+// It acknowledges a Snapshot.Preparation in the same way, and checks in every PrepareCheckInInterval while that lasts. The leader waits
+// at most PrepareTimeout, or longer if an operator has asked for the cutover, but not for a proxy that has been silent for PauseTimeout.
 //
 // ParamUnmoved is the number of sessions that a pause has not moved yet.
 const (

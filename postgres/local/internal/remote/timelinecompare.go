@@ -80,8 +80,8 @@ func (in *Inspector) isSameTimeline(ctx context.Context, from postgres.Source, s
 }
 
 // laterRecord returns the position of the local record between start and end that best identifies the timeline. That is the first
-// commit or abort, whose time is in microseconds, or else the last record. On a stopped server, the last one is a checkpoint with
-// the next transaction ID, so it differs from the source's if only the source has committed.
+// commit or abort, whose time is in microseconds, or else the last record. On a stopped server, the last record is the shutdown
+// checkpoint. It holds the next transaction ID, so a source that has committed in the meantime cannot have written the same one.
 func (in *Inspector) laterRecord(start wal.Position, end wal.LSN, segment uint64) wal.Position {
 	reader := walrecord.NewReader(start.LSN, min(end, start.LSN+maxCommitSearch), segment, func(at wal.LSN) (string, error) {
 		return in.dir.WALFile(start.Timeline.SegmentName(at, segment)), nil
