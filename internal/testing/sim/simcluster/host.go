@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -60,6 +61,7 @@ func (h *coroutineHost) newCoroutine(f func()) *coroutine {
 		k.yield = yield
 		defer func() {
 			if r := recover(); r != nil && r != any(errProcessKilled) {
+				debug.PrintStack() // iter.Pull passes the panic on without this stack.
 				panic(r)
 			}
 		}()

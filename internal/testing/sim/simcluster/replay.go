@@ -71,6 +71,9 @@ func (c *controller) finishReplay(ctx context.Context) error {
 		if err := c.a.host.sleep(ctx, delay); err != nil {
 			return err
 		}
+		if n.pg.state == pgStopped { // Its WAL may be gone, too. The promotion fails at its next step.
+			break
+		}
 		if n.replayFault.cause == replaySlow {
 			n.replayFault.heldLSN += slowReplayRate
 		}
