@@ -94,12 +94,14 @@ func (w *votesWatch) check() {
 	}
 }
 
-// parseVotes parses the sync key and accepts only the format that Patroni writes.
+// parseVotes parses the sync key and accepts only the format that Patroni writes. A key without standbys may also have the field
+// had_standby, which Patroni's SyncState.from_node ignores.
 func parseVotes(value string) (v syncrep.Votes, err error) {
 	var key struct {
-		Leader   *string `json:"leader"`
-		Quorum   *int    `json:"quorum"`
-		Standbys *string `json:"sync_standby"`
+		Leader     *string `json:"leader"`
+		Quorum     *int    `json:"quorum"`
+		Standbys   *string `json:"sync_standby"`
+		HadStandby bool    `json:"had_standby"`
 	}
 	decoder := json.NewDecoder(strings.NewReader(value))
 	decoder.DisallowUnknownFields()
@@ -111,6 +113,9 @@ func parseVotes(value string) (v syncrep.Votes, err error) {
 	}
 	v.Leader, v.Quorum = *key.Leader, *key.Quorum
 	if key.Standbys != nil {
+		if key.HadStandby {
+			return v, fmt.Errorf("%s: had_standby is set although there are standbys", value)
+		}
 		names := strings.Split(*key.Standbys, ",")
 		v.Voters = syncrep.NewNames(names...)
 		if !slices.Equal(names, v.Voters) || v.Voters.Has("") || v.Voters.Has(v.Leader) {
