@@ -2,9 +2,11 @@ package settings
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -20,9 +22,10 @@ import (
 
 // change is a configuration change by an operator.
 type change struct {
-	names  string         // setting that the reported problem must name; empty for a valid change
-	values map[string]any // parameters
-	hba    []string       // pg_hba lines, instead of parameters
+	names   string         // setting that the reported problem must name; empty for a valid change
+	values  map[string]any // parameters
+	hba     []string       // pg_hba lines, instead of parameters
+	refused bool           // by the REST API, so it is written to the DCS, as patronictl does
 }
 
 func param(name string, value any) change { return change{values: map[string]any{name: value}} }
@@ -46,7 +49,8 @@ func changes() []change {
 		bad("superuser_reserved_connections", 1000),
 		bad("max_connections", 200000000), bad("bonjour", "on"), bad("default_with_oids", "on"),
 		bad("work_mem", "lots"),
-		bad("wal_buffers", "-7"), {names: "log", values: map[string]any{"no_such_parameter": "x"}}, bad("max_connections", 3),
+		bad("wal_buffers", "-7"), {names: "log", values: map[string]any{"no_such_parameter": "x"}},
+		{names: "max_connections", values: map[string]any{"max_connections": 3}, refused: true},
 		bad("max_locks_per_transaction", 1000000000),
 		// Only a real server start detects this one.
 		{names: "log", values: map[string]any{"logging_collector": "on", "log_directory": "/proc/no/such/folder"}},
@@ -164,7 +168,29 @@ func apply(t *testing.T, c *rig.Cluster, what change) {
 		patch(t, c, map[string]any{"pg_hba": what.hba})
 		return
 	}
+	if what.refused {
+		storeRefused(t, c, what.values)
+		return
+	}
 	patch(t, c, map[string]any{"parameters": what.values})
+}
+
+// storeRefused checks that the REST API refuses the parameters, and then writes them to the DCS.
+func storeRefused(t *testing.T, c *rig.Cluster, parameters map[string]any) {
+	t.Helper()
+	body, err := json.Marshal(map[string]any{"postgresql": map[string]any{"parameters": parameters}})
+	require.NoError(t, err)
+	code, _ := leader(c).Request(http.MethodPatch, "/config", string(body))
+	require.Equal(t, http.StatusBadRequest, code)
+
+	key, err := c.Store.Get("config")
+	require.NoError(t, err)
+	var config map[string]any
+	require.NoError(t, json.Unmarshal([]byte(key.Value), &config))
+	maps.Copy(config["postgresql"].(map[string]any)["parameters"].(map[string]any), parameters)
+	body, err = json.Marshal(config)
+	require.NoError(t, err)
+	require.NoError(t, c.Store.Put("config", string(body)))
 }
 
 func undo(t *testing.T, c *rig.Cluster, what change) {
