@@ -94,8 +94,8 @@ func (w *votesWatch) check() {
 	}
 }
 
-// parseVotes parses the sync key and accepts only the format that Patroni writes. A key without standbys may also have the field
-// had_standby, which Patroni's SyncState.from_node ignores.
+// parseVotes parses the sync key. It accepts only Patroni's fields and, in a key without standbys, pgregent's had_standby, which
+// Patroni's SyncState.from_node ignores.
 func parseVotes(value string) (v syncrep.Votes, err error) {
 	var key struct {
 		Leader     *string `json:"leader"`

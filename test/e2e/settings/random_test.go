@@ -25,7 +25,7 @@ type change struct {
 	names   string         // setting that the reported problem must name; empty for a valid change
 	values  map[string]any // parameters
 	hba     []string       // pg_hba lines, instead of parameters
-	refused bool           // by the REST API, so it is written to the DCS, as patronictl does
+	refused bool           // the REST API refuses it, so it is written directly to the DCS, as patronictl does
 }
 
 func param(name string, value any) change { return change{values: map[string]any{name: value}} }
